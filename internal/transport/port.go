@@ -173,13 +173,30 @@ func (p *port) dialWith(ctx context.Context, open opener, alpn, endpoint string,
 	conn, err := handshake(ctx, raw, tls.Client, config)
 	if err != nil {
 		if _, wrongKey := errors.AsType[*PeerKeyError](err); wrongKey {
-			p.recordRefusal(addrPort(raw.RemoteAddr()), refusePeerKey)
+			p.recordWrongKey(ctx, addrPort(raw.RemoteAddr()))
 		}
 		raw.Close()
 		err = explainHandshake(err, time.Since(began))
 		return keyConn{}, fmt.Errorf("dial %s: handshake: %w", endpoint, causeOr(p.ctx, err))
 	}
 	return conn, nil
+}
+
+type noKeyWarning struct{}
+
+// WithoutKeyWarning returns a context for dialing an address that another node may have by now.
+// A peer with the wrong key is still refused and counted, but not logged.
+func WithoutKeyWarning(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noKeyWarning{}, true)
+}
+
+// recordWrongKey records that a dial has reached a peer with an unexpected key.
+func (p *port) recordWrongKey(ctx context.Context, remote netip.AddrPort) {
+	if ctx.Value(noKeyWarning{}) == nil {
+		p.recordRefusal(remote, refusePeerKey)
+	} else if p.refused != nil {
+		p.refused(string(refusePeerKey))
+	}
 }
 
 // recordRefusal counts and logs err, if it wraps one of the refuse… constants. It does not close the connection.

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership"
+	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 )
@@ -130,7 +131,7 @@ func (t *Term) dialAbsent(ctx context.Context) {
 			if member.ID == t.manager.Env.ID || t.manager.Follows(member) {
 				continue
 			}
-			calls.Go(func() { _, _ = t.manager.Connect(ctx, member) }) // The next round tries again.
+			calls.Go(func() { t.dialMember(ctx, member) })
 
 			// Dial at most one member a second.
 			if !async.Sleep(ctx, time.Second) {
@@ -139,4 +140,13 @@ func (t *Term) dialAbsent(ctx context.Context) {
 		}
 		async.Sleep(ctx, dialPause)
 	}
+}
+
+// dialMember tries once to connect to an absent member. Another node at a learner's address is no reason to warn,
+// because DHCP reuses the address of a machine that is off.
+func (t *Term) dialMember(ctx context.Context, member fleet.Member) {
+	if member.Role == fleet.RoleLearner {
+		ctx = transport.WithoutKeyWarning(ctx)
+	}
+	_, _ = t.manager.Connect(ctx, member) // The next round of dialAbsent tries again.
 }

@@ -308,6 +308,7 @@ func TestAnotherFleetReusesAVotersAddress(t *testing.T) {
 
 		s.During(3*time.Minute, b.Is(formation.Learner), b.In(a.FleetID()))
 		s.Now(b.Reports("consensus-leader-silent"), b.Counted(`pace_sessions_refused_total{reason="peer-key"}`))
+		s.Equal(len(s.Log.Lines("reason=peer-key")) > 0, true)
 		s.Within(2*time.Minute, b.Follows(a.Start()), knowsAt(b, a, a.Endpoint()))
 	})
 }

@@ -118,6 +118,8 @@ func TestCallsDisturbNoMachineOutsideTheFleet(t *testing.T) {
 
 		s.During(6*time.Minute, left.Healthy, stranger.Healthy, voter.Healthy,
 			sim.Not(shows(voter, left, api.Online)), sim.Not(shows(voter, gone, api.Online)))
+		s.Now(voter.Counted(`pace_sessions_refused_total{reason="peer-key"}`))
+		s.Equal(s.Log.Lines("reason=peer-key"), []string{})
 	})
 }
 
