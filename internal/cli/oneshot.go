@@ -436,7 +436,8 @@ func membershipLines(t *ui.Text, node *api.NodeStatus) {
 	if node.Leader != nil {
 		leader = words(node.Leader.ID, node.Leader.Name)
 	}
-	t.Line("leader  %s\nmembers  %d/%d\nview  %s", leader, node.Voters, node.Learners, viewLine(node.View))
+	members := ui.Count(node.Voters, "voter") + ", " + ui.Count(node.Learners, "learner")
+	t.Line("leader  %s\nmembers  %s\nview  %s", leader, members, viewLine(node.View))
 	if node.View.VotersTotal > 1 {
 		t.Line("voters  %d of %d heard", node.View.VotersHeard, node.View.VotersTotal)
 	}
