@@ -14,6 +14,7 @@ const aboutMachine = {
   create: 'founded the fleet',
   remove: 'was removed',
   leave: 'left the fleet',
+  lead: 'was elected leader',
   move: 'changed its address',
   recover: 'recovered the fleet',
   'queue-reprovision': 'was asked to apply its configuration',
@@ -21,6 +22,7 @@ const aboutMachine = {
   'local-hold': 'was put on hold by its own administrator',
   'apply-failed': 'failed to apply its configuration',
   'bundle-lost': 'lost its bundle',
+  'attempts-lost': 'has had attempts that the recovered fleet does not know',
   repair: 'was repaired',
   'repair-failed': 'could not be repaired',
   'use-invite': 'used an invite',
@@ -50,11 +52,14 @@ function describe({ did, detail = '', subject = '', name, count = 1, machines = 
     case 'push': return `A push: ${withNames(detail)}`;
     case 'stop': return `A change stopped: ${detail}`;
     case 'resume': return <>The change <code>{detail}</code> was resumed</>;
+    case 'skip': return `A stage was skipped: ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
     case 'invite': return 'An invite was created';
     case 'revoke-invite': return 'An invite was revoked';
     case 'set-auto-approve': return `Automatic approval: ${detail}`;
+    case 'signers': return `The signers changed: ${detail}`;
+    case 'merge-into': return `The fleet began to merge into the fleet ${detail}`;
     case 'established': return null;
     default: return <>{capital(did.replaceAll('-', ' '))}: {who} {detail}</>;
   }

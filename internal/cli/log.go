@@ -20,6 +20,9 @@ import (
 
 // logSentences has a sentence for each action in the audit log. {name} stands for the entry's machines, and {detail}
 // for its detail. {signed} names the entry's signer, if it has one. {was} is "was", or "were" for several machines.
+//
+// The web page needs a sentence for each action too, in web/activity.jsx. It never gets "join-request" and "offline",
+// because completeLog adds those.
 var logSentences = map[string]string{
 	"create":                "{name} founded the fleet",
 	"join-request":          "{name} asked to join",
