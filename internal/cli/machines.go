@@ -182,6 +182,7 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 	}
 	if m.Hold != nil { // Suggest no "pacectl apply", because a held machine starts no attempt.
 		t.Line("  It applies nothing until its hold ends.")
+		printLocalRelease(s, t, f, m)
 	} else if m.WaitsForHelper() {
 		t.Line("  %s", adviseOnVoter(f, s, "To ask the helper again now", "pacectl apply "+f.Arg(m)))
 	} else if m.IsDeferred() {

@@ -202,6 +202,7 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 
 	for _, m := range explained {
 		t.Line("\n%s %s: %s", ui.Bold(f.Name(m)), describeState(m), causeWithHints(s, m))
+		printLocalRelease(s, t, f, m)
 	}
 	if f.Rollout != nil {
 		printSites(t, f.Rollout.Sites)
@@ -217,6 +218,14 @@ func printRollout(s *session.Session, t *ui.Text, f *session.Fleet) {
 	}
 	confirmation.PrintNewerData(s, t, f.Recovery)
 	printNextStep(s, t, f)
+}
+
+// printLocalRelease says how to end the local hold of m, if it has one. No command on another machine can do that.
+// It says nothing while m tries a push, because the hold may keep a rollback from ending that attempt.
+func printLocalRelease(s *session.Session, t *ui.Text, f *session.Fleet, m member) {
+	if m.Hold != nil && m.Hold.Local && m.Trying == 0 {
+		t.Line("  %s", s.Hint("When it is ready for changes, end its local hold on "+f.Arg(m)+": sudo pacectl release"))
+	}
 }
 
 // changesOf returns the changes that are on their way or stopped. Those that need the most attention come first.

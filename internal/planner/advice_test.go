@@ -46,7 +46,7 @@ func (w *world) checkAdvice() {
 		w.parseAdvice(remedy)
 	}
 
-	if _, remedy := w.plan.StuckRollback(); strings.HasPrefix(remedy, "pacectl release") {
+	if _, remedy, _ := w.plan.StuckRollback(); strings.HasPrefix(remedy, "pacectl release") {
 		h := w.parseAdvice(remedy).machine
 		require(h.held && h.attempt == 0, "(i) the status suggests releasing a machine that is busy or free", h.id)
 	}

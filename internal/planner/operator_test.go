@@ -165,7 +165,7 @@ func (w *world) printed() (commands []string) {
 // looksOK follows showHealth of package rollout.
 func (w *world) looksOK() bool {
 	canary, _ := w.plan.WaitingCanary()
-	rollback, _ := w.plan.StuckRollback()
+	rollback, _, _ := w.plan.StuckRollback()
 	isStuck := func(v planner.Verdict) bool { return v.Progress == planner.Waiting || v.Progress == planner.Stopped }
 	isShown := func(h *host) bool {
 		state, _ := w.plan.StateOf(new(w.member(h)))

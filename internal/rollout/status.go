@@ -305,8 +305,8 @@ func (s *Service) showWaits(p *planner.Plan) {
 		s.cfg.Board.Clear(conditions.CanaryWaiting)
 	}
 
-	if why, remedy := p.StuckRollback(); why != "" {
-		s.cfg.Board.RaiseWith(conditions.WaitTooLong, why, remedy)
+	if why, remedy, runOn := p.StuckRollback(); why != "" {
+		s.cfg.Board.RaiseOn(conditions.WaitTooLong, why, runOn, remedy)
 		return
 	}
 	if id := hungVoter(p); id != "" {

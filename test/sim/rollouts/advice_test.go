@@ -90,6 +90,45 @@ func TestFailedRollbackIsNotAdvisedAgain(t *testing.T) {
 	})
 }
 
+func TestAdviceEndsALocalHoldThatKeepsARollbackAway(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		leader, held, other := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.rollOut(v1)
+		s.rollOut(v2)
+		s.typeOn(held, 0, "hold", "--for=1d")
+		s.wantState(planner.Held, held)
+		s.wantExit(s.startRollback(), config.ExitDeferred)
+		s.wantVerdict(leader, api.Warning, held.Name)
+
+		// Only the leader's status has the command itself. Elsewhere, status suggests pacectl rollout.
+		status := s.typeOn(leader, 0, "status")
+		rollout := s.typeOn(other, 0, s.suggested(s.typeOn(other, 0, "status"), "rollout")...)
+		namesThePlace := regexp.MustCompile(held.Name + `: (sudo )?pacectl release\n`)
+		for _, output := range []string{status, rollout, s.typeOn(leader, 0, "show", held.Name)} {
+			if !namesThePlace.MatchString(output) {
+				s.Fatalf("no release on %s is suggested in:\n%s", held.Name, output)
+			}
+		}
+
+		s.typeOn(held, 0, s.suggested(status, "release")...)
+		s.wantState(planner.UpToDate, held)
+		s.Equal(held.installed(), v1.name)
+		s.wantVerdict(leader, api.OK, "")
+	})
+}
+
+func TestNoReleaseIsAdvisedWhileALocalHoldSparesAnAttempt(t *testing.T) {
+	runWithSlowBadPush(t, func(s *site, servers []*host) {
+		busy := servers[0]
+		s.typeOn(busy, 0, "hold", "--for=1d")
+		s.until(patience, func() bool { return s.status(busy).Hold != nil })
+		s.startRollback()
+		s.wait(30 * time.Second)
+
+		s.omits(s.advice()+s.typeOn(s.leader(), 0, "show", busy.Name), "pacectl release")
+	})
+}
+
 func TestAdviceForAFailedMachineThatWaits(t *testing.T) {
 	// failed runs f with a learner that has failed, and whose next apply would succeed.
 	failed := func(t *testing.T, f func(*site, *host)) {
