@@ -24,6 +24,9 @@ const (
 	fileMark = "# Written by pace-node --install-service."
 	unitDir  = "/etc/systemd/system/"
 
+	// packagedProgram is the file that the units of the deb and the rpm run.
+	packagedProgram = "/usr/bin/pace-node"
+
 	// moveProgram is the advice for a program file that the service cannot or must not run.
 	moveProgram = "Run a copy that only root can change: sudo install -m 755 pace-node /usr/bin/pace-node"
 )
@@ -133,6 +136,7 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 		return host.WithFix(nil, "the package's unit can only write to "+stateDir,
 			"Omit --state-dir, or remove the package first.")
 	case s.packaged(r.Name):
+		s.noteUnusedProgram(r.Program, report)
 		return s.createAccount(ctx, report) // The package has brought its own program, but a purge removes its account.
 	case hiddenPath.MatchString(r.Program):
 		return host.WithFix(nil, r.Program+hiddenBySandbox, moveProgram)
@@ -144,6 +148,16 @@ func (s systemd) Prepare(ctx context.Context, r host.Registration, report *host.
 		return host.WithFix(err, err.Error(), moveProgram)
 	}
 	return s.createAccount(ctx, report)
+}
+
+// noteUnusedProgram adds a note if program is not the package's file, because its user may expect an upgrade.
+func (s systemd) noteUnusedProgram(program string, report *host.Report) {
+	own, ownErr := os.Stat(program)
+	packaged, packagedErr := os.Stat(s.root + packagedProgram)
+	if ownErr == nil && packagedErr == nil && !os.SameFile(own, packaged) {
+		report.Notef("the service runs the package's %s, not this program. "+
+			"To change the service's version, install another package", packagedProgram)
+	}
 }
 
 func (s systemd) createAccount(ctx context.Context, report *host.Report) error {
@@ -278,7 +292,7 @@ func (s systemd) serviceFiles(r host.Registration) []packaging.File {
 			mark = fileMark + " To change it, use: systemctl edit\n"
 		}
 		files[i].Path = s.root + file.Path
-		files[i].Text = mark + strings.ReplaceAll(file.Text, "/usr/bin/pace-node", quotePath(r.Program))
+		files[i].Text = mark + strings.ReplaceAll(file.Text, packagedProgram, quotePath(r.Program))
 	}
 
 	node := &files[len(files)-1] // ServiceFiles ends with the node's own unit.

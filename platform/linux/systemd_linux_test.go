@@ -155,6 +155,21 @@ func TestPackagedUnitIsEnabledNotShadowed(t *testing.T) {
 	m.refuses(r, "unmask")
 }
 
+func TestOnlyAProgramOutsideThePackageGetsANote(t *testing.T) {
+	m := newLinux(t)
+	m.write("/usr/lib/systemd/system/pace-node.service", "")
+	m.write(packagedProgram, "")
+	m.install(host.Registration{}, "enable restart")
+
+	for path, notes := range map[string]int{m.root + packagedProgram: 0, program: 1} {
+		report, err := m.Install(t.Context(), host.Registration{Program: path})
+		m.expect(report, err, "")
+		if len(report.Notes) != notes {
+			t.Errorf("%s: got the notes %q, want %d", path, report.Notes, notes)
+		}
+	}
+}
+
 func TestReplacedAndMaskedUnitsStay(t *testing.T) {
 	const (
 		replaced = unitDir + "pace-node-bundle.service"
