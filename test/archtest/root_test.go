@@ -8,7 +8,7 @@ import (
 )
 
 // usedByRoot lists every package of ours that executor may import, directly or not.
-// An audit of the executor covers them.
+// Their code runs as root, where a fault does the most harm.
 // So never add the fleet's state, the rules of joining, or executor/client, which is the node's side.
 var usedByRoot = []string{
 	"format/signed", "format/clip", "format/messages",
@@ -23,7 +23,7 @@ var usedByRoot = []string{
 var forbiddenForRoot = regexp.MustCompile(
 	`^(net/http|net/rpc|crypto/tls|github\.com/hashicorp|github\.com/prometheus|golang\.org/x/crypto/ssh/agent)(/|$)`)
 
-func TestRootImportsOnlyWhatAnAuditCovers(t *testing.T) {
+func TestRootImportsOnlyListedPackages(t *testing.T) {
 	for _, name := range append([]string{"executor"}, usedByRoot...) {
 		for _, path := range load(t, name).Imports {
 			ours, isOurs := strings.CutPrefix(path, "pace-node/internal/")
