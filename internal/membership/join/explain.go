@@ -48,7 +48,7 @@ func explainFailure(endpoint, name string, err error) explanation {
 	}
 	otherMachine := display.Word(name)
 
-	if errors.Is(err, errNeedsInvite) { // The health check InviteFailed knows why, and has the advice.
+	if errors.Is(err, errLabelsPending) { // The health check InviteFailed knows why, and has the advice.
 		return explanation{why: err.Error()}
 	}
 	if errors.Is(err, errNoAddress) {

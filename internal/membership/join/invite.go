@@ -106,7 +106,7 @@ func (f *Finder) useInvite(inv *invite.Invite) (first <-chan error) {
 
 // startRedeeming is useInvite for a caller that holds f.mu.
 func (f *Finder) startRedeeming(inv *invite.Invite) <-chan error {
-	ctx := f.invite.start(f.ctx)
+	ctx := f.invite.replaceTask(f.ctx)
 	if f.request != nil {
 		// The leader may have found this machine's key on another machine. Allow a new join request, because the
 		// operator may have switched that copy off.
@@ -160,7 +160,7 @@ func (f *Finder) stopRedeeming() {
 		return
 	}
 
-	f.invite.stop()
+	f.invite.reset()
 	f.formation.Invite(nil, noSeed, notApproved) // A nil pin ends the invite.
 	f.manager.Env.Board.Clear(conditions.InviteFailed)
 }

@@ -38,7 +38,7 @@ func (f *Finder) Join(ctx context.Context, sent string, wait bool) (string, erro
 
 // joinAsNewMachine is Join for a machine that is in no fleet yet.
 func (f *Finder) joinAsNewMachine(ctx context.Context, inv *invite.Invite, wait bool) (string, error) {
-	if usable := f.checkInvite(inv) == nil; usable {
+	if f.checkInvite(inv) == nil {
 		// Both returns keep the invite, because the node goes on trying it.
 		first := f.useInvite(inv)
 		if !wait {

@@ -36,8 +36,8 @@ func (s *inviteState) restrict(inv *invite.Invite) {
 	s.labelsPending = len(inv.Labels) > 0
 }
 
-// start returns the context for a task that redeems an invite. It cancels any earlier task.
-func (s *inviteState) start(parent context.Context) context.Context {
+// replaceTask returns the context for a task that redeems an invite. It cancels any earlier task.
+func (s *inviteState) replaceTask(parent context.Context) context.Context {
 	if s.redeeming() {
 		s.cancel()
 	}
@@ -47,15 +47,15 @@ func (s *inviteState) start(parent context.Context) context.Context {
 	return ctx
 }
 
-// stop cancels the task, which must exist, and allows all join requests again.
-func (s *inviteState) stop() {
+// reset cancels the task, which must exist, and allows all join requests again.
+func (s *inviteState) reset() {
 	s.cancel()
 	s.cancel = nil
 	s.unconfirmed = nil
 	s.labelsPending = false
 }
 
-// redeeming reports whether an invite is in use, which it is from start until stop.
+// redeeming reports whether an invite is in use, which it is from replaceTask until reset.
 func (s *inviteState) redeeming() bool { return s.cancel != nil }
 
 // noteVoters records what the invite's voters have said about each other.
@@ -74,7 +74,7 @@ func (s *inviteState) checkRequest(key identity.PublicKey) error {
 		return errUnconfirmed
 	}
 	if s.labelsPending {
-		return errNeedsInvite
+		return errLabelsPending
 	}
 	return nil
 }

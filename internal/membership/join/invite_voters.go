@@ -28,8 +28,8 @@ const voterCheckTimeout = formation.DialTimeout
 const maxAskedKeys = 15
 
 var (
-	errUnconfirmed = errors.New("the invite's voters have not confirmed that this machine is still a voter")
-	errNeedsInvite = errors.New("the fleet has not accepted this machine's invite")
+	errUnconfirmed   = errors.New("the invite's voters have not confirmed that this machine is still a voter")
+	errLabelsPending = errors.New("the fleet has not accepted this machine's invite")
 )
 
 // voterCheck is what the machines at an invite's addresses say about each other.
