@@ -94,4 +94,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: git config --system --add safe.directory "$PWD"
+      # A container does not see the loop devices that are created after its start, and the power cuts need about 20.
+      - run: for n in $(seq 0 63); do [ -e "/dev/loop$n" ] || mknod "/dev/loop$n" b 7 "$n"; done
       - run: .ci/run nightly
