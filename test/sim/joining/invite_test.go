@@ -43,7 +43,7 @@ func invited(inv *invite.Invite) sim.Option {
 
 // join is pacectl join.
 func join(m *sim.Machine, inv *invite.Invite) error {
-	return errors.Join(inv.Save(m.Dir), m.Do(api.Join.With(api.JoinOptions{})))
+	return errors.Join(inv.Save(m.Dir), m.Do(api.Join.With(api.JoinOptions{Invite: inv.Encode()})))
 }
 
 func hasNoInvite(m *sim.Machine) sim.Check {
