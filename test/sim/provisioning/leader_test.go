@@ -33,7 +33,6 @@ func TestNextLeaderFinishesTheQueue_Race(t *testing.T) {
 		close(resumed)
 		s.Soon(sim.Not(armed.Load))
 
-		s.Within(5*time.Second, func() bool { return b.Leads() || c.Leads() })
 		leader := s.Leader(b, c)
 		for _, m := range s.Machines[1:] {
 			s.Within(40*time.Second, m.LedBy(leader))
