@@ -54,6 +54,25 @@ func TestRenewalsSurviveFaults(t *testing.T) {
 	})
 }
 
+func TestAdviceEndsAFailedApplyAfterARenewal(t *testing.T) {
+	runSecure(t, 1, 1, func(site *secureSite) {
+		s := &renewalScenario{secureSite: site}
+		birch := s.hosts[1]
+		s.rollOut(s.web)
+
+		s.locked(func() { s.ca.wrongName = true })
+		s.wantExit(s.pacectl("apply", birch.Name), 1)
+		s.locked(func() { s.ca.wrongName = false })
+
+		s.wait(lifetime) // From now on, only a renewed certificate is valid.
+		s.keepServing(lifetime, birch)
+		s.Equal(s.verdict().Level, api.Critical)
+
+		s.followAdvice()
+		s.wantOK()
+	})
+}
+
 type renewalScenario struct {
 	*secureSite
 	random *rand.Rand
@@ -186,15 +205,20 @@ func (s *renewalScenario) endFaults(now time.Time) {
 
 // followAdvice runs the commands that the status advises for certificates. Where apply has failed, the advice is to
 // read its output. An operator would then try again, once the cause is gone.
+//
+// If that "pacectl apply" fails too, it stays stopped even after a renewal has cured the machine. The operator then
+// resumes it, as the status advises.
 func (s *renewalScenario) followAdvice() {
 	for _, problem := range s.verdict().Problems {
 		if strings.HasPrefix(problem.Remedy, "pacectl demote") { // The voter returns, and later elections need it.
 			continue
 		}
 		name, hasFailed := strings.CutPrefix(problem.Remedy, "pacectl output ")
+		isAboutCertificate := problem.ID == "renewal-overdue" || problem.ID == "certificate-expired"
+		resumesApply := strings.HasPrefix(problem.Remedy, "pacectl rollout resume apply:")
 		if hasFailed && len(s.faults) == 0 {
 			problem.Remedy = "pacectl apply " + name
-		} else if problem.ID != "renewal-overdue" && problem.ID != "certificate-expired" {
+		} else if !isAboutCertificate && !resumesApply {
 			continue
 		}
 		s.Logf("%s: %s (%s)", time.Now().Format(time.TimeOnly), problem.Remedy, problem.Detail)
