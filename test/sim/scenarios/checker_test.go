@@ -31,6 +31,7 @@ type checker struct {
 	digests     map[position][32]byte
 	leaders     map[position]string // the revision field holds the term
 	last        map[*sim.Machine]*fleet.View
+	newest      map[position]*fleet.View // of each fleet and recovery; the revision field is 0
 	home        map[identity.PublicKey]string
 
 	mu       sync.Mutex
@@ -51,6 +52,9 @@ type position struct {
 }
 
 func positionOf(v *fleet.View) position { return position{v.FleetID(), v.Recovery().ID, v.Revision()} }
+
+// startOf returns revision 0 of v's fleet and recovery.
+func startOf(v *fleet.View) position { return position{v.FleetID(), v.Recovery().ID, 0} }
 
 // shares reports whether v is from the same fleet and recovery as p.
 func (p position) shares(v *fleet.View) bool {
@@ -77,6 +81,7 @@ func newChecker() *checker {
 		digests:     map[position][32]byte{},
 		leaders:     map[position]string{},
 		last:        map[*sim.Machine]*fleet.View{},
+		newest:      map[position]*fleet.View{},
 		home:        map[identity.PublicKey]string{},
 	}
 }
@@ -143,6 +148,12 @@ func (c *checker) recovered(source, result *fleet.View) {
 	}
 }
 
+// wasDropped reports whether the newest state of m's fleet lacks m. That fleet may have ended since.
+func (c *checker) wasDropped(m *sim.Machine) bool {
+	newest := c.newest[startOf(m.View())]
+	return newest != nil && !newest.IsMember(m.ID(), m.Key())
+}
+
 func (c *checker) check(machines []*sim.Machine) {
 	synctest.Wait()
 	c.mu.Lock()
@@ -153,6 +164,9 @@ func (c *checker) check(machines []*sim.Machine) {
 			continue
 		}
 		c.last[m] = v
+		if newest := c.newest[startOf(v)]; newest == nil || v.Revision() > newest.Revision() {
+			c.newest[startOf(v)] = v
+		}
 		c.checkConsensus(m, v)
 		c.checkMembers(m, v)
 		c.checkPromises(m, v)

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/formation"
 	"pace-node/internal/node"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/slicesx"
 	"pace-node/test/netsim"
 	"pace-node/test/sim"
 )
@@ -193,8 +194,10 @@ func operatorChoseAddress(entry fleet.Member, m *sim.Machine) bool {
 	return entry.Role != fleet.RoleLearner && raftHost != fleetHost && entry.Endpoints.Raft != m.RaftEndpoint()
 }
 
-// needsPerson reports whether m is in one of the two states that, by design, only a person may end.
-func (p *player) needsPerson(m *sim.Machine) bool { return p.knowsNoVoter(m) || p.leftUnknowingly(m) }
+// needsPerson reports whether m is in a state that only a person can end.
+func (p *player) needsPerson(m *sim.Machine) bool {
+	return p.knowsNoVoter(m) || p.leftUnknowingly(m) || p.missedItsRemoval(m)
+}
 
 // leftUnknowingly reports whether the fleet has carried out a learner's "leave", but the learner never saved that.
 func (p *player) leftUnknowingly(m *sim.Machine) bool {
@@ -206,9 +209,14 @@ func (p *player) leftUnknowingly(m *sim.Machine) bool {
 
 // knowsNoVoter reports whether all other voters that m knows have lost their vote. It trusts nobody else.
 func (p *player) knowsNoVoter(m *sim.Machine) bool {
+	return len(m.API().Manager.Status().OtherVoters()) > 0 && len(p.remainingVoters(m)) == 0
+}
+
+// remainingVoters returns the other voters that m knows, and that still run as voters of m's fleet and recovery.
+func (p *player) remainingVoters(m *sim.Machine) []*sim.Machine {
 	status := m.API().Manager.Status()
 	known := status.OtherVoters()
-	return len(known) > 0 && !slices.ContainsFunc(p.Machines, func(other *sim.Machine) bool {
+	return slicesx.Filter(p.Machines, func(other *sim.Machine) bool {
 		isKnown := slices.ContainsFunc(known, func(voter fleet.Member) bool { return voter.Key == other.Key() })
 		sameRecovery := position{fleetID: status.FleetID, recovery: status.Replica.RecoveryID()}.shares(other.View())
 		return isKnown && sameRecovery && other.Mode() == formation.Voter

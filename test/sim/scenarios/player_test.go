@@ -107,6 +107,9 @@ func (p *player) doOnMachine(st step, m, other *sim.Machine) {
 		m.Crash()
 		m.SetDisk(nil)
 	case "leave":
+		if wronglyThinksItIsAlone(m) {
+			return
+		}
 		p.mayLeave(m, m)
 		p.send(m, api.Leave.With(api.LeaveOptions{}), nil)
 	case "force-leave":
@@ -236,6 +239,9 @@ func (p *player) settle() {
 func (p *player) operate() {
 	for _, m := range p.Machines {
 		if p.leftUnknowingly(m) && m.Reports("fleet-unreachable", "leave --force")() {
+			p.background(func() { m.ForceLeave() })
+		}
+		if p.missedItsRemoval(m) && m.Reports("consensus-leader-silent")() {
 			p.background(func() { m.ForceLeave() })
 		}
 	}
