@@ -209,16 +209,18 @@ func (p *player) leftUnknowingly(m *sim.Machine) bool {
 
 // knowsNoVoter reports whether all other voters that m knows have lost their vote. It trusts nobody else.
 func (p *player) knowsNoVoter(m *sim.Machine) bool {
-	return len(m.API().Manager.Status().OtherVoters()) > 0 && len(p.remainingVoters(m)) == 0
+	stillVotes := func(other *sim.Machine) bool { return other.Mode() == formation.Voter }
+	return len(m.API().Manager.Status().OtherVoters()) > 0 && !slices.ContainsFunc(p.knownVoters(m), stillVotes)
 }
 
-// remainingVoters returns the other voters that m knows, and that still run as voters of m's fleet and recovery.
-func (p *player) remainingVoters(m *sim.Machine) []*sim.Machine {
+// knownVoters returns the other machines that m takes for voters, and that are still in m's fleet and recovery.
+// They may have been demoted since.
+func (p *player) knownVoters(m *sim.Machine) []*sim.Machine {
 	status := m.API().Manager.Status()
 	known := status.OtherVoters()
 	return slicesx.Filter(p.Machines, func(other *sim.Machine) bool {
 		isKnown := slices.ContainsFunc(known, func(voter fleet.Member) bool { return voter.Key == other.Key() })
 		sameRecovery := position{fleetID: status.FleetID, recovery: status.Replica.RecoveryID()}.shares(other.View())
-		return isKnown && sameRecovery && other.Mode() == formation.Voter
+		return isKnown && sameRecovery
 	})
 }
