@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/planner"
@@ -477,23 +478,32 @@ func (s *scenario) settle() {
 	})
 }
 
+// isBad reports whether the change with this name breaks some machines.
+func (s *scenario) isBad(name string) (bad bool) {
+	s.locked(func() { _, bad = s.breaks[name] })
+	return bad
+}
+
+// withoutLostMachines drops the ids that the fleet no longer lists, because push refuses those.
+func (s *scenario) withoutLostMachines(only fleet.Selector) fleet.Selector {
+	return slices.DeleteFunc(slices.Clone(only), func(word string) bool {
+		_, isMember := s.view.Member(word)
+		return selector.LooksLikeID(word) && !isMember
+	})
+}
+
 // replaceBadChange replaces one bad change that some machine should get, or gives a machine its first push.
 // It returns nil if nothing is left to do.
 func (s *scenario) replaceBadChange() *command {
-	isBad := func(name string) (bad bool) {
-		s.locked(func() { _, bad = s.breaks[name] })
-		return bad
-	}
-
 	for _, secret := range s.view.Secrets() {
-		if !secret.Removed() && isBad(s.valueOf(secret)) {
+		if !secret.Removed() && s.isBad(s.valueOf(secret)) {
 			return s.setSecret(secret.Name, s.name("value"), nil)
 		}
 	}
 	for m := range s.view.Members() {
 		rack := m.Labels["rack"]
 		switch push := s.view.Rollout().NewestFor(&m); {
-		case isBad("rack=" + rack):
+		case s.isBad("rack=" + rack):
 			var ids []string
 			for other := range s.view.Members() {
 				if other.Labels["rack"] == rack {
@@ -503,8 +513,8 @@ func (s *scenario) replaceBadChange() *command {
 			return s.setLabel("rack", oneOf(s, "", "fine"), ids...)
 		case push == nil:
 			return s.pushWith(s.goodChange(), nil, 0)
-		case isBad(push.Origin.Message):
-			return s.pushWith(s.goodChange(), push.Only, 0)
+		case s.isBad(push.Origin.Message):
+			return s.pushWith(s.goodChange(), s.withoutLostMachines(push.Only), 0)
 		}
 	}
 	return nil
@@ -521,6 +531,9 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 	// Only these failures stop nothing, and are still never retried.
 	for m := range s.view.Members() {
 		deployment := &m.Deployment
+		if deployment.State.Failed() && s.isBad(s.releases[deployment.AttemptPush].Origin.Message) {
+			continue // A retry would fail again. The machine needs the newer push, which may wait for a stage.
+		}
 		risky := deployment.Rebooted || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleVoter)
 		if (deployment.State.Failed() && risky) || (deployment.Drift != "" && repairsLate(deployment)) {
 			return []string{"apply", m.ID}
