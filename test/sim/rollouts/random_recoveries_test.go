@@ -5,12 +5,14 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/store"
 	"pace-node/test/sim"
 )
 
@@ -227,6 +229,36 @@ func (s *scenario) giveNewerData() *command {
 		return s.setLabel(item.Name, m.Labels[item.Name], m.ID)
 	}
 	return s.pushWith(s.goodChange(), nil, 0)
+}
+
+// differingLabel returns the key of a label for which a recovered fleet warns that m's scripts see another value.
+// It returns "" if there is none. See "After a restore, a label does not reach a busy machine" in known-issues.md.
+func (s *scenario) differingLabel(m *fleet.Member) string {
+	mismatch := s.leader().API().Rollout.LabelMismatch(m)
+	if mismatch == nil || s.view.Epoch() == 0 {
+		return ""
+	}
+	return mismatch.Keys[0]
+}
+
+// assignDifferingLabel runs the command that the status suggests for a differing label. It returns nil if none differs.
+func (s *scenario) assignDifferingLabel() *command {
+	for m := range s.view.Members() {
+		if key := s.differingLabel(&m); key != "" {
+			s.note("a person assigns the label again:", key, m.Name)
+			return s.setLabel(key, m.Labels[key], m.ID)
+		}
+	}
+	return nil
+}
+
+// restoredVoterLacksItsBundle reports whether a restored voter needs a push that its backup did not hold.
+// That voter has a new id, so it may need an older push that no machine used any more. The status then asks for a push.
+func (s *scenario) restoredVoterLacksItsBundle() bool {
+	leader := s.leader()
+	self := leader.Entry(leader.Machine)
+	_, why := leader.API().Rollout.Plan(leader.View()).StateOf(&self)
+	return leader.View().Takeover().NewID == self.ID && strings.Contains(why, store.ErrNoCopy.Error())
 }
 
 // checkLostPushes checks that the leader names a lost push while a host has it, or is applying it.

@@ -416,7 +416,8 @@ func (s *scenario) checkTarget(h *host, m *fleet.Member) {
 	newer, complete := s.newerData()
 	keepsNewer := !complete || slices.ContainsFunc(newer, func(n api.NewerData) bool { return n.Kind != api.NewerPush })
 	hasInputs := func(t *trial) bool {
-		return keepsNewer || (maps.Equal(t.labels, m.Labels) && maps.Equal(t.secrets, secrets))
+		hasLabels := maps.Equal(t.labels, m.Labels) || s.differingLabel(m) != ""
+		return keepsNewer || (hasLabels && maps.Equal(t.secrets, secrets))
 	}
 
 	// A repair runs the same again, and check may pass although it has failed.
@@ -454,6 +455,9 @@ func (s *scenario) settle() {
 			return m.Configuration != planner.UpToDate || (awaitsRepairs && m.Drift != "")
 		}
 		if len(status.Members) == len(s.hosts) && !slices.ContainsFunc(status.Members, behind) {
+			if fix = s.assignDifferingLabel(); fix != nil {
+				return false
+			}
 			needsRepair := func(h *host) bool { return h.hasDrifted() || (awaitsRepairs && s.hasEditedFile(h)) }
 			return len(s.commands) == 0 && !slices.ContainsFunc(s.hosts, needsRepair)
 		}
@@ -464,6 +468,11 @@ func (s *scenario) settle() {
 		}
 		if leader == s.lacksHelper && time.Since(moved) > quiet { // The status warns about that.
 			s.giveLeaderTheHelper()
+			return false
+		}
+		if s.restoredVoterLacksItsBundle() && time.Since(moved) > quiet {
+			s.note("a person pushes again, for the restored voter")
+			fix = s.pushWith(s.goodChange(), nil, 0)
 			return false
 		}
 		if remedy := s.remedyIn(status); remedy != nil && time.Since(moved) > quiet {
