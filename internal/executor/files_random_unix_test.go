@@ -561,6 +561,9 @@ func (h *history) attempt(r *release) {
 			e.isRoots = e.isRoots && h.seen[path].content != e.original // An original returns with its owner.
 			e.unsure = true
 			e.last = ""
+			if !h.changed[path] { // The attempt has not placed this entry, so its command is not due.
+				e.command = ""
+			}
 		}
 	}
 }
