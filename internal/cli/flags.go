@@ -40,7 +40,7 @@ func valuesOf(flag *pflag.Flag) []string {
 // These need no node and no settings, and have no JSON form.
 func printsFixedText(cmd *cobra.Command) bool {
 	name, _, _ := strings.Cut(strings.TrimPrefix(cmd.CommandPath(), "pacectl "), " ")
-	return name == "help" || name == "completion" || cmd.Flags().Changed("version")
+	return slices.Contains([]string{"help", "completion", "version"}, name) || cmd.Flags().Changed("version")
 }
 
 // refuseGlobalFlags fails if a flag such as --json or --via was typed.
