@@ -211,6 +211,7 @@ func (s *site) trust(m *sim.Machine) *sim.Machine {
 type noService struct{ host.Host }
 
 func (noService) Account() (uid, gid int, ok bool) { return 0, 0, false }
+func (noService) Unprivileged() bool               { return false }
 
 // pacectl returns what runs the commands backup, restore and join on m.
 func pacectl(m *sim.Machine) *local.Machine {

@@ -19,4 +19,7 @@ func TestGroupChangesTheFleetOnAVoterThatDoesNotLead(t *testing.T) {
 	learner.Try("su op -c 'pacectl set enrollment.per-source=62'").Fails()
 	learner.Try("su op -c 'pace-node --enroll-auto-approve=1h'").Fails()
 	leader.Run("pacectl set | grep enrollment.per-source").Contains("63")
+
+	// The service's state directory belongs to another account, which is no fault.
+	voter.Run("su op -c 'pacectl doctor --state-dir=/var/lib/pace-node'")
 }
