@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/export"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
@@ -183,6 +184,8 @@ func printMachine(s *session.Session, t *ui.Text, f *session.Fleet, details *api
 	if m.Hold != nil { // Suggest no "pacectl apply", because a held machine starts no attempt.
 		t.Line("  It applies nothing until its hold ends.")
 		printLocalRelease(s, t, f, m)
+	} else if fleet.IsExecutorDown(m.Unhealthy) {
+		t.Line("  It applies nothing until it can run bundles again.")
 	} else if m.WaitsForHelper() {
 		t.Line("  %s", adviseOnVoter(f, s, "To ask the helper again now", "pacectl apply "+f.Arg(m)))
 	} else if m.IsDeferred() {

@@ -60,7 +60,7 @@ func outputCmd(s *session.Session) *cobra.Command {
 
 // whyCommand returns the command that best explains a machine's trouble.
 func whyCommand(f *session.Fleet, m member) string {
-	if m.BundleFailed && m.Status == api.Online {
+	if m.OutputExplainsFailure() {
 		return "pacectl output " + f.Arg(m)
 	}
 	return "pacectl show " + f.Arg(m)

@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // This file records in each Deployment what its machine has reported.
@@ -287,3 +288,10 @@ func (tx *transaction) recordLoss(m *Member, boot int64) {
 
 // OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.
 const OptedOut = "it runs with --provision-mode=never"
+
+// ExecutorDown starts the Deployment.Unhealthy of a machine whose executor does not work. The cause follows it.
+const ExecutorDown = "cannot run bundles: "
+
+// IsExecutorDown reports whether a machine is unhealthy because of its executor, and not because its check fails.
+// Such a machine can neither start an attempt nor read the output of an earlier one.
+func IsExecutorDown(unhealthy string) bool { return strings.HasPrefix(unhealthy, ExecutorDown) }
