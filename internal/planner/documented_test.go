@@ -8,8 +8,8 @@ import (
 	"pace-node/internal/planner"
 )
 
-// This file checks the sentences of docs/bundles/rollout-rules.md and docs/design/planner.md about who gets what,
-// as far as checks_test.go does not.
+// This file checks the sentences of docs/bundles/rollout-rules.md, docs/bundles/reference.md and
+// docs/design/planner.md about who gets what, as far as checks_test.go does not.
 // Each promise is one of those sentences. The sentences that need a particular order of events are in
 // TestSequences, and those about large fleets and long times in scale_test.go.
 
