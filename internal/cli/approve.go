@@ -30,10 +30,6 @@ import (
 
 type joinRequest = api.JoinRequest
 
-func joinCommands(s *session.Session) []*cobra.Command {
-	return []*cobra.Command{keyCmd(s), approveCmd(s), rejectCmd(s), inviteCmd(s), joinCmd(s)}
-}
-
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
 // approvalHint returns the next step for a machine that waits for approval. raised are its health checks.

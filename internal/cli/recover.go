@@ -18,10 +18,6 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-func emergencyCommands(s *session.Session) []*cobra.Command {
-	return []*cobra.Command{backupCmd(s), restoreCmd(s), recoverCmd(s)}
-}
-
 func recoverCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
