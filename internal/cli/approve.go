@@ -41,32 +41,6 @@ func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string
 	return "On " + leader + ", run: pacectl approve"
 }
 
-func keyCmd(s *session.Session) *cobra.Command {
-	return &cobra.Command{
-		Use:         "key",
-		Short:       "Show this machine's key, to compare when it joins",
-		SuggestFor:  []string{"identity", "id", "fingerprint"},
-		Args:        takes(0, 0),
-		Annotations: thisMachineOnly,
-		RunE: func(*cobra.Command, []string) error {
-			node, err := session.Fetch(s, api.GetNode)
-			if err != nil {
-				return err
-			}
-
-			return s.UI.Print(node, func(t *ui.Text) {
-				t.Line("The key of %s:", node.Name)
-				t.Key(node.PublicKey)
-				// HeardMS is the time since the leader's last answer to this machine's join request, or nil.
-				leaderAnswered := node.Joining != nil && node.Joining.HeardMS != nil
-				if leaderAnswered && !joinFails(node.Conditions) { // No health check says that joining fails.
-					t.Line("It is waiting for approval. %s", approvalHint(node.Joining, node.Conditions))
-				}
-			})
-		},
-	}
-}
-
 func approveCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "approve [MACHINE]",
@@ -316,14 +290,6 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	return session.Call(s, api.Approve, ref)
 }
 
-func reject(s *session.Session, request joinRequest) (*api.Done, error) {
-	key, err := parseKey(request.Key)
-	if err != nil {
-		return nil, err
-	}
-	return session.Call(s, api.Reject, api.JoinRef{ID: request.ID, Key: key})
-}
-
 func autoApprove(s *session.Session, typed string) (*api.Done, error) {
 	if typed == "off" {
 		return session.Call(s, api.StopAutoApprove, api.None{})
@@ -335,32 +301,6 @@ func autoApprove(s *session.Session, typed string) (*api.Done, error) {
 	}
 	seconds := (window-1)/time.Second + 1 // rounded up
 	return session.Call(s, api.StartAutoApprove, api.AutoApproveRequest{Seconds: uint64(seconds)})
-}
-
-func rejectCmd(s *session.Session) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "reject MACHINE",
-		Short: "Refuse a machine that wants to join",
-	}
-	all := cmd.Flags().Bool("all", false, "clear all join requests; the machines may ask again at once")
-	cmd.Args = oneUnless("all")
-
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if *all {
-			return s.UI.Done(session.Call(s, api.ClearJoins, api.None{}))
-		}
-
-		_, named, err := joinRequests(s, args)
-		if err != nil {
-			return err
-		}
-		if len(named) > 1 {
-			return ui.UsageError("To review each one by its key, run: pacectl approve",
-				"%s matches %d join requests", args[0], len(named))
-		}
-		return s.UI.Done(reject(s, named[0]))
-	}
-	return cmd
 }
 
 func hostOf(endpoint string) string {

@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/membership/invite"
+)
+
+func joinCmd(s *session.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:         "join [INVITE]",
+		Args:        takes(0, 1),
+		Annotations: thisMachineOrVia,
+		Short:       "Join a fleet with an invite, and trust the invite's key",
+		Long: "Join a fleet with an invite, and trust the invite's key.\n\n" +
+			"Other accounts can see arguments. To hide the invite, set PACE_JOIN, or give - to read it from stdin.",
+	}
+	noWait := cmd.Flags().Bool("no-wait", false, "store the invite without checking it; the node need not be running")
+
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		typed := strings.Join(args, "") // the only argument, or "" without one
+		return joinFleet(s, cmp.Or(typed, os.Getenv("PACE_JOIN")), *noWait)
+	}
+	return cmd
+}
+
+func joinFleet(s *session.Session, typed string, noWait bool) error {
+	if typed == "-" {
+		typed = readInvite(s.UI)
+	}
+	inv, err := invite.Parse(typed)
+	if err != nil {
+		hint := `Try again with the whole invite. If you have lost it, "pacectl invite" on a voter creates another.`
+		if typed == "" {
+			hint = "To create an invite, run this on a voter: sudo pacectl invite"
+		}
+		return ui.UsageError(hint, "%v", err)
+	}
+
+	if s.Via.Host != "" {
+		// Send the invite as standard input, because other accounts on the host can see arguments.
+		return s.Via.RunWithInput(s.Ctx, inv.Encode(), s.UI.Stdout,
+			"join", fmt.Sprint("--json=", s.UI.JSON), fmt.Sprint("--no-wait=", noWait), "-")
+	}
+	// Trust the invite's key, and store the invite on disk. The call of api.Join then tells the node to use it.
+	notice, err := s.Machine.AcceptInvite(s.Ctx, inv)
+	if err != nil {
+		return err
+	}
+	if notice != "" && !s.UI.JSON {
+		fmt.Fprintln(s.UI.Stdout, notice)
+	}
+
+	done, err := session.Call(s, api.Join, api.JoinOptions{NoWait: noWait, Invite: inv.Encode()})
+	if err != nil && api.FailureOf(err).Code == api.CodeNoAnswer {
+		const stored = "The invite is stored. This machine tries to join when pace-node starts."
+		if noWait {
+			return s.UI.Done(&api.Done{Text: stored}, nil)
+		}
+		s.UI.Note(stored)
+	}
+	return s.UI.Done(done, err)
+}
+
+func readInvite(out *ui.Console) string {
+	prompt := ""
+	if out.Interactive() {
+		prompt = "Invite: "
+	} else {
+		out.Stdin = io.MultiReader(out.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
+	}
+	typed, _ := out.Ask(prompt)
+	return typed
+}
