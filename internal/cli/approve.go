@@ -1,45 +1,25 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
-	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
-	"pace-node/internal/api/conditions"
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/identity"
-	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/util/display"
 	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )
-
-type joinRequest = api.JoinRequest
-
-func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
-
-// approvalHint returns the next step for a machine that waits for approval. raised are its health checks.
-func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string {
-	leader := display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint)))
-	if conditions.SeedFailing.In(raised) {
-		return conditions.AskedWithoutSeed(leader) + "."
-	}
-	return "On " + leader + ", run: pacectl approve"
-}
 
 func approveCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -107,35 +87,6 @@ func approveCmd(s *session.Session) *cobra.Command {
 		return s.UI.Print(all, func(t *ui.Text) { printRequests(s, t, all, waiting) })
 	}
 	return cmd
-}
-
-// joinRequests returns the leader's whole list of join requests, and the undecided requests in it. If args names a
-// machine, the second result is that machine's undecided or rejected requests, and it is an error if there are none.
-func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinRequest, error) {
-	all, err := session.Fetch(s, api.ListJoins)
-	if err != nil {
-		return nil, nil, err
-	}
-	if all.Full {
-		s.UI.Note("the waiting list is full, so some join requests may be missing")
-	}
-	if len(args) == 0 {
-		return all, slicesx.Filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
-	}
-
-	// Refuse a word such as facts.os=linux. A stranger's machine could take that word as its name, and so be chosen.
-	if err := session.RefuseFacts(args[0]); err != nil {
-		return nil, nil, err
-	}
-	named := slicesx.Filter(all.Rows, func(r joinRequest) bool {
-		unapproved := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
-		return unapproved && selector.RefersTo(args[0], r.ID, r.Name)
-	})
-	if len(named) == 0 {
-		return nil, nil, ui.Refusal("unknown-machine", "To see the join requests, run: pacectl approve --list",
-			"there is no join request from %q", args[0])
-	}
-	return all, named, nil
 }
 
 func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting []joinRequest) {
@@ -223,15 +174,6 @@ func askIfKeyMatches(out *ui.Console) (answer string, ok bool) {
 	return answer, ok
 }
 
-// parseKey reads a public key, with or without the spaces between its groups.
-func parseKey(typed string) (identity.PublicKey, error) {
-	key, err := identity.ParsePublicKey(strings.Join(strings.Fields(typed), ""))
-	if err != nil {
-		return key, ui.UsageError(`Copy all 43 characters from "pacectl key" on that machine.`, "invalid key %q", typed)
-	}
-	return key, nil
-}
-
 func approveByKey(s *session.Session, waiting []joinRequest, typed string, with approval) (*api.Done, error) {
 	key, err := parseKey(typed)
 	if err != nil {
@@ -301,9 +243,4 @@ func autoApprove(s *session.Session, typed string) (*api.Done, error) {
 	}
 	seconds := (window-1)/time.Second + 1 // rounded up
 	return session.Call(s, api.StartAutoApprove, api.AutoApproveRequest{Seconds: uint64(seconds)})
-}
-
-func hostOf(endpoint string) string {
-	host, _, _ := net.SplitHostPort(endpoint)
-	return host
 }

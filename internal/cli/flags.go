@@ -86,3 +86,18 @@ func expandHome(s *session.Session, file string) string {
 	}
 	return home + file[1:]
 }
+
+func yesFlag(cmd *cobra.Command) *bool {
+	return cmd.Flags().Bool("yes", false, "do not ask for confirmation")
+}
+
+// signingKeyFlag names the flag for the signing key in a command whose --key already means a machine key.
+const signingKeyFlag = "signing-key"
+
+func addKeyFlag(flags *pflag.FlagSet, file *string) { addNamedKeyFlag(flags, "key", file) }
+
+// addNamedKeyFlag adds a flag for the signing key. The annotation makes the flag default to the key of "pacectl use".
+func addNamedKeyFlag(flags *pflag.FlagSet, name string, file *string) {
+	flags.StringVar(file, name, "", "sign with the ssh key in `FILE` (default: from pacectl use, or ~/.ssh)")
+	flags.Lookup(name).Annotations = map[string][]string{annotationSigns: {"yes"}}
+}

@@ -14,9 +14,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
-	"pace-node/internal/formation"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -105,19 +103,6 @@ func machinesCmd(s *session.Session) *cobra.Command {
 	return cmd
 }
 
-func warnIfStale(f *session.Fleet, t *ui.Text) {
-	if f.Leaderless() {
-		t.Line("%s This may be out of date.\n", ui.Yellow("No contact with the leader."))
-	}
-}
-
-func presence(status api.Presence) ui.Styled {
-	if status == api.Offline {
-		return ui.Yellow(status.String())
-	}
-	return ui.Plain(status.String())
-}
-
 func printMachineTable(f *session.Fleet, t *ui.Text, members []member) {
 	rows := slicesx.Map(members, func(m member) []ui.Styled {
 		return []ui.Styled{ui.Bold(f.Name(m)), ui.Plain(f.Role(m)), presence(m.Status), stateWithReason(m),
@@ -128,20 +113,4 @@ func printMachineTable(f *session.Fleet, t *ui.Text, members []member) {
 		Always: []string{"NAME"},
 		IfRoom: []string{"MODE", "STATUS", "CONFIGURATION", "PUSH", "SYSTEM", "LAST SEEN", "VERSION", "LABELS"},
 	})
-}
-
-// pushOf names the push that a machine has, and its target if that differs: "#41 -> #42".
-func pushOf(m member) string {
-	if m.Push == m.Target {
-		return cmp.Or(session.PushName(m.Push), "-")
-	}
-	return cmp.Or(session.PushName(m.Push), "none") + " -> " + cmp.Or(session.PushName(m.Target), "none")
-}
-
-// adviseOnVoter suggests a command that only voters may run. On a learner, it says where to run it.
-func adviseOnVoter(f *session.Fleet, s *session.Session, purpose, command string) string {
-	if f.View.Mode == formation.Learner && f.Leader != nil {
-		return purpose + ", run on " + display.Word(f.Leader.Name) + ": " + command
-	}
-	return purpose + ": " + s.Hint(command)
 }

@@ -58,14 +58,6 @@ func outputCmd(s *session.Session) *cobra.Command {
 	return cmd
 }
 
-// whyCommand returns the command that best explains a machine's trouble.
-func whyCommand(f *session.Fleet, m member) string {
-	if m.OutputExplainsFailure() {
-		return "pacectl output " + f.Arg(m)
-	}
-	return "pacectl show " + f.Arg(m)
-}
-
 // outputPrinter prints the output of one attempt to apply a bundle, as that output arrives.
 type outputPrinter struct {
 	session *session.Session

@@ -5,41 +5,9 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
-	"pace-node/internal/cli/ui"
-	"pace-node/internal/fleet"
-	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
-
-type member = api.MemberStatus
-
-// cause says why m is not up to date, for example with the error of its apply script. It may return "".
-func cause(m member) string {
-	why := ui.WithLastLine(m.ConfigurationError, m.LastLine)
-	if m.Deferral != "" { // Deferral is set only for a deferred machine that shows another state.
-		why += ". It is also deferred: " + m.Deferral
-	}
-	return why
-}
-
-// causeWithHints is cause with the flags that our own suggestions need.
-func causeWithHints(s *session.Session, m member) string {
-	// The reason for these waits comes from the ready script, the helper or a person.
-	givesOwnReason := m.Configuration == planner.Deferred || m.RebootDeferred
-	showsHold := m.Configuration == planner.Held && m.Hold != nil
-	if !givesOwnReason && !showsHold {
-		m.ConfigurationError = s.HintInError(m.ConfigurationError)
-	}
-	return cause(m)
-}
-
-// activityOf says what m does now, or returns "". If m waits for check to pass, it adds what check printed last.
-func activityOf(m member) string { return ui.WithLastLine(m.Activity, m.LastLine) }
-
-func labels(m member) []string {
-	return fleet.LabelWords(m.Labels)
-}
 
 // machineCompletion returns the shell completion of a command that takes a machine.
 func machineCompletion(s *session.Session) cobra.CompletionFunc {

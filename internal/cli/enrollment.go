@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"cmp"
+	"net"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/format/selector"
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
+)
+
+type joinRequest = api.JoinRequest
+
+func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
+
+// joinRequests returns the leader's whole list of join requests, and the undecided requests in it. If args names a
+// machine, the second result is that machine's undecided or rejected requests, and it is an error if there are none.
+func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinRequest, error) {
+	all, err := session.Fetch(s, api.ListJoins)
+	if err != nil {
+		return nil, nil, err
+	}
+	if all.Full {
+		s.UI.Note("the waiting list is full, so some join requests may be missing")
+	}
+	if len(args) == 0 {
+		return all, slicesx.Filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
+	}
+
+	// Refuse a word such as facts.os=linux. A stranger's machine could take that word as its name, and so be chosen.
+	if err := session.RefuseFacts(args[0]); err != nil {
+		return nil, nil, err
+	}
+	named := slicesx.Filter(all.Rows, func(r joinRequest) bool {
+		unapproved := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
+		return unapproved && selector.RefersTo(args[0], r.ID, r.Name)
+	})
+	if len(named) == 0 {
+		return nil, nil, ui.Refusal("unknown-machine", "To see the join requests, run: pacectl approve --list",
+			"there is no join request from %q", args[0])
+	}
+	return all, named, nil
+}
+
+// parseKey reads a public key, with or without the spaces between its groups.
+func parseKey(typed string) (identity.PublicKey, error) {
+	key, err := identity.ParsePublicKey(strings.Join(strings.Fields(typed), ""))
+	if err != nil {
+		return key, ui.UsageError(`Copy all 43 characters from "pacectl key" on that machine.`, "invalid key %q", typed)
+	}
+	return key, nil
+}
+
+// approvalHint returns the next step for a machine that waits for approval. raised are its health checks.
+func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string {
+	leader := display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint)))
+	if conditions.SeedFailing.In(raised) {
+		return conditions.AskedWithoutSeed(leader) + "."
+	}
+	return "On " + leader + ", run: pacectl approve"
+}
+
+func hostOf(endpoint string) string {
+	host, _, _ := net.SplitHostPort(endpoint)
+	return host
+}
+
+func joinFails(raised []api.ConditionStatus) bool { return conditions.JoinFailing.In(raised) }
+
+// yesToGainsUsage is the help for --yes in the commands that give labels to a joining machine.
+const yesToGainsUsage = "do not ask, even if that founds a separate fleet, or gives a limited key more"
