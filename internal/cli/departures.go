@@ -1,5 +1,7 @@
 package cli
 
+// This file says what a removed machine leaves behind, for remove and replace.
+
 import (
 	"cmp"
 	"slices"

@@ -1,5 +1,7 @@
 package cli
 
+// This file has what the commands about join requests share, such as key, approve and reject.
+
 import (
 	"cmp"
 	"net"

@@ -1,5 +1,7 @@
 package cli
 
+// Users' scripts parse the lines that this file prints. You may add lines, but never change an existing format.
+
 import (
 	"cmp"
 	"fmt"

@@ -1,5 +1,7 @@
 package cli
 
+// This file formats text for the one-shot flags and "pacectl node". Scripts parse it, so never change a format.
+
 import (
 	"cmp"
 	"fmt"

@@ -1,5 +1,7 @@
 package cli
 
+// This file has the flags that set a rollout's pace, for push, rollback and render.
+
 import (
 	"errors"
 	"fmt"

@@ -1,5 +1,7 @@
 package cli
 
+// This file has what init and add share. Package setup does their work.
+
 import (
 	"io"
 	"math"

@@ -1,5 +1,7 @@
 package cli
 
+// This file helps commands to run pacectl on another machine, over ssh.
+
 import (
 	"fmt"
 	"slices"
