@@ -207,6 +207,22 @@ func (p *Plan) stuckStages(b *barrier, members *fleet.Stages) (stuck []int) {
 	return stuck
 }
 
+// stagesToSkip returns the stages that keep b's change from the stage last: b's own, and the stuck ones in between.
+func (b *barrier) stagesToSkip(last int) []int {
+	skipped := []int{b.stage}
+	for _, later := range b.stuck {
+		if later < last {
+			skipped = append(skipped, later)
+		}
+	}
+	return skipped
+}
+
+// skipOf returns the skip that lets b's change pass a stage.
+func (b *barrier) skipOf(stage int) fleet.Skip {
+	return fleet.Skip{Change: b.change, Stage: b.order[stage].Only.String()}
+}
+
 // SkipsNamed returns the skips for a change and a stage, by their names. Push #43 may be given as 43.
 // There are none unless a machine of a later stage lacks such a change.
 // One name can stand for several changes, such as two "pacectl apply" commands with the same selector.
