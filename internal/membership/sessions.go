@@ -42,10 +42,10 @@ func (m *Manager) IsMember(key identity.PublicKey) bool {
 }
 
 // Online reports whether a member is this machine, or has a session with it.
-// For the leader, a learner must also take its orders; see followers.go.
+// For the leader, a learner must also be following it; see followers.go.
 func (m *Manager) Online(member fleet.Member) bool {
 	session := m.Hub.ByKey(member.Key)
-	return member.ID == m.Env.ID || (session != nil && !m.ignoresThisLeader(session))
+	return member.ID == m.Env.ID || (session != nil && !m.isNotFollowing(session))
 }
 
 // Follows reports whether another member is online, and its last Hello named this fleet and recovery.
@@ -68,7 +68,7 @@ func (m *Manager) VoterSessions() (sessions []*transport.Session) {
 func (m *Manager) Session(id string) (*transport.Session, error) {
 	member, _ := m.View().Member(id)
 	session := m.Hub.ByKey(member.Key)
-	if session == nil || m.ignoresThisLeader(session) {
+	if session == nil || m.isNotFollowing(session) {
 		return nil, ErrOffline
 	}
 	if session.Duplicate() {
