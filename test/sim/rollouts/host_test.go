@@ -52,6 +52,9 @@ type script func(*host) error
 
 var errScript = errors.New("nginx is not running")
 
+// errNoAnswer makes a check run until its timeout.
+var errNoAnswer = errors.New("nginx does not answer")
+
 // notNow is the exit status 75, after the script has printed this reason.
 type notNow string
 
@@ -170,7 +173,12 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 		}
 		return err
 	case "check":
-		return c.check.run(h)
+		if err = c.check.run(h); errors.Is(err, errNoAnswer) {
+			h.site.mu.Unlock()
+			<-ctx.Done()
+			h.site.mu.Lock()
+		}
+		return err
 	case "then":
 		return c.reload.run(h)
 	case "facts":
