@@ -42,7 +42,8 @@ type (
 		Attempt int64          `json:"attempt"`
 		Phase   messages.Phase `json:"phase"`
 		Problem string         `json:"problem,omitempty"`
-		Line    string         `json:"line,omitempty"` // for MethodWait: the Status.ErrorLine that the caller knows
+		Line    string         `json:"line,omitempty"`  // for MethodWait: the Status.ErrorLine that the caller knows
+		Brief   bool           `json:"brief,omitempty"` // for MethodCheck: limit the script to RevertGrace
 
 		Output  messages.OutputQuery `json:"output,omitzero"`
 		Command run.Job              `json:"command,omitzero"`
@@ -299,7 +300,7 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 	case MethodCheck:
 		a.runs.RemoveUnusedStdout() // Checks come regularly, so they also delete the old output of commands.
 		a.largeFiles.RemoveOldStaged()
-		answer.Status, err = a.check()
+		answer.Status, err = a.check(request.Brief)
 	case MethodFacts:
 		answer.Facts, err = a.facts()
 	case MethodAcceptedState:
