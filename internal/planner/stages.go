@@ -207,11 +207,11 @@ func (p *Plan) stuckStages(b *barrier, members *fleet.Stages) (stuck []int) {
 	return stuck
 }
 
-// stagesToSkip returns the stages that keep b's change from the stage last: b's own, and the stuck ones in between.
-func (b *barrier) stagesToSkip(last int) []int {
+// stagesToSkip returns the stages that keep b's change from the target stage: b's own, and the stuck ones in between.
+func (b *barrier) stagesToSkip(target int) []int {
 	skipped := []int{b.stage}
 	for _, later := range b.stuck {
-		if later < last {
+		if later < target {
 			skipped = append(skipped, later)
 		}
 	}
