@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,13 +79,17 @@ func TestCommandsWorkWithDistantVoters(t *testing.T) {
 			s.wantExit(s.pacectl("promote", s.hosts[1].Name, s.hosts[2].Name), 0)
 			s.wantExit(s.startPush(v1), 0)
 
-			for _, h := range s.hosts {
-				if !h.Leads() {
-					s.Must(s.leader().Do(api.HandOver.With(api.MachineRef{ID: h.ID()})))
-					s.Soon(h.Leads)
-					s.wait(10 * time.Second)
-				}
+			// A handover starts an election. Each must yield a leader, but now and then another voter wins.
+			successorHasWon := false
+			for range s.hosts {
+				successor := s.hosts[(slices.Index(s.hosts, s.leader())+1)%len(s.hosts)]
+				s.Must(s.leader().Do(api.HandOver.With(api.MachineRef{ID: successor.ID()})))
+				s.wait(10 * time.Second)
+				s.Soon(func() bool { return s.leader().Leads() })
+				s.wait(10 * time.Second)
+				successorHasWon = successorHasWon || successor.Leads()
 			}
+			s.Equal(successorHasWon, true)
 			s.Must(s.leader().Demote(s.leader().Machine))
 		})
 	}
