@@ -17,7 +17,7 @@ import (
 )
 
 // warnOfConfirmedKey warns before the confirmed voter is removed, if other machines may not have followed it yet.
-// Those machines would look for the removed voter in vain. And whoever has that voter's disk has its key, and could
+// Those machines would keep looking for the removed voter. And whoever has that voter's disk has its key, and could
 // still make them follow.
 func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) {
 	at := slices.IndexFunc(removed, func(m member) bool { return m.Key == f.View.ConfirmedKey })
