@@ -78,6 +78,39 @@ func (settings) Write(values map[string]string) error {
 	return err
 }
 
+// Snapshot returns a function that deletes the values that are new by then, and writes back those that have changed.
+// It writes what Read has returned. So a number becomes text, and a variable such as %COMPUTERNAME% is expanded.
+func (s settings) Snapshot() (restore func() error, err error) {
+	old, err := s.Read()
+	if err != nil {
+		return nil, err
+	}
+	return func() error { return s.restore(old) }, nil
+}
+
+func (s settings) restore(old map[string]host.Setting) error {
+	current, err := s.Read()
+	if err != nil {
+		return err
+	}
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, settingsKey, registry.SET_VALUE|registry.WOW64_64KEY)
+	if err != nil {
+		return err
+	}
+	defer key.Close()
+
+	changed := map[string]string{}
+	for name, setting := range current {
+		switch before, existed := old[name]; {
+		case !existed:
+			err = errors.Join(err, key.DeleteValue(name))
+		case before.Value != setting.Value:
+			changed[name] = before.Value
+		}
+	}
+	return errors.Join(err, s.Write(changed))
+}
+
 // joinLines puts a line break after every line, also after the last. Write recognizes a list by its line breaks, so a
 // list of one item is then still stored as a list.
 func joinLines(lines []string) string { return strings.Join(append(lines, ""), "\n") }

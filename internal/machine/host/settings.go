@@ -22,6 +22,8 @@ type Setting = config.Stored
 type SettingsStore interface {
 	Read() (map[string]Setting, error)
 	Write(values map[string]string) error // keeps all other settings
+	// Snapshot returns a function that undoes the next Write. Without a Write, do not call that function.
+	Snapshot() (restore func() error, err error)
 	String() string
 }
 
@@ -117,8 +119,23 @@ func (f EnvFile) Write(values map[string]string) error {
 	if err != nil {
 		return err
 	}
+	return f.replace(withValues(entries, values))
+}
 
-	// If an administrator has made the file a symbolic link, or has changed its mode, keep that.
+// Snapshot returns a function that restores the file's exact text, or deletes the file if there is none now.
+func (f EnvFile) Snapshot() (restore func() error, err error) {
+	text, err := os.ReadFile(f.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return func() error { return os.Remove(f.Path) }, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return func() error { return f.replace(string(text)) }, nil
+}
+
+// replace writes the whole file. If an administrator has made it a symbolic link, or has changed its mode, that stays.
+func (f EnvFile) replace(text string) error {
 	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
 		f.Path = target
 	}
@@ -126,7 +143,7 @@ func (f EnvFile) Write(values map[string]string) error {
 		f.Mode = info.Mode().Perm()
 	}
 
-	_, err = UpdateFile(f.Path, withValues(entries, values), f.Mode)
+	_, err := UpdateFile(f.Path, text, f.Mode)
 	return err
 }
 
