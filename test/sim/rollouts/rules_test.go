@@ -531,7 +531,12 @@ func (s *scenario) replaceBadChange() *command {
 
 // remedyIn returns the command that the status asks a person to run, or nil.
 func (s *scenario) remedyIn(status api.FleetStatus) []string {
+	skip := s.skipIn(status)
 	for _, verdict := range status.Rollout.Changes {
+		culprit, _ := s.view.Member(verdict.StoppedBy)
+		if skip != nil && s.hasFailedWithBadPush(&culprit) {
+			continue
+		}
 		if verdict.Resume != "" {
 			return append([]string{"rollout", "resume"}, verdict.ResumeAll()...)
 		}
@@ -539,17 +544,27 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 
 	// Only these failures stop nothing, and are still never retried.
 	for m := range s.view.Members() {
-		deployment := &m.Deployment
-		if deployment.State.Failed() && s.isBad(s.releases[deployment.AttemptPush].Origin.Message) {
-			continue // A retry would fail again. The machine needs the newer push, which may wait for a stage.
+		if s.hasFailedWithBadPush(&m) {
+			continue
 		}
+		deployment := &m.Deployment
 		risky := deployment.Rebooted || (deployment.State == fleet.AttemptCutOff && m.Role == fleet.RoleVoter)
 		if (deployment.State.Failed() && risky) || (deployment.Drift != "" && repairsLate(deployment)) {
 			return []string{"apply", m.ID}
 		}
 	}
+	return skip
+}
 
-	// An earlier stage may be empty, have another push, or have been unhealthy until a repair.
+// hasFailedWithBadPush reports whether a retry on m would fail again.
+// The machine then needs the newer push, which may wait for a stage.
+func (s *scenario) hasFailedWithBadPush(m *fleet.Member) bool {
+	return m.Deployment.State.Failed() && s.isBad(s.releases[m.Deployment.AttemptPush].Origin.Message)
+}
+
+// skipIn returns the command with which the status offers to skip an earlier stage, or nil.
+// That stage may be empty, have another push, or have been unhealthy until a repair.
+func (s *scenario) skipIn(status api.FleetStatus) []string {
 	for _, verdict := range status.Rollout.Changes {
 		if skip := verdict.SkipCommand(); skip != "" && verdict.Progress == planner.Waiting {
 			return s.suggested(skip, "rollout")
