@@ -129,12 +129,7 @@ func (s *scenario) randomChange() change {
 		c.boot = failsIf(func(h *host) bool { return hit(h) && time.Since(h.since) < 6*time.Minute })
 		c.check = failsIf(hit)
 	case 3:
-		// Only what worked before apply must work afterwards. An only voter may have had nobody to test that with.
-		if len(s.voters) == 1 {
-			s.makeBad(c.name, "web", "db")
-		} else {
-			s.makeBad(c.name, "web", "db", "")
-		}
+		s.makeBad(c.name, "web", "db", "")
 		c.firewall = hit
 	case 4:
 		if c.list != nil {
