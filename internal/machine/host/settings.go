@@ -134,17 +134,21 @@ func (f EnvFile) Snapshot() (restore func() error, err error) {
 	return func() error { return f.replace(string(text)) }, nil
 }
 
-// replace writes the whole file. If an administrator has made it a symbolic link, or has changed its mode, that stays.
+// replace writes the whole file. It keeps a symbolic link, a mode and a group that an administrator has set.
 func (f EnvFile) replace(text string) error {
 	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
 		f.Path = target
 	}
-	if info, err := os.Stat(f.Path); err == nil {
-		f.Mode = info.Mode().Perm()
+	old, err := os.Stat(f.Path)
+	if err != nil {
+		_, err = UpdateFile(f.Path, text, f.Mode)
+		return err
 	}
 
-	_, err := UpdateFile(f.Path, text, f.Mode)
-	return err
+	if _, err := UpdateFile(f.Path, text, old.Mode().Perm()); err != nil {
+		return err
+	}
+	return keepGroup(f.Path, old)
 }
 
 // withValues returns the text of the file that entries came from, with values assigned.
