@@ -39,7 +39,7 @@ type secretOptions struct {
 	keyFile string
 }
 
-const secretHint = "For example: pacectl secret set db-password --to=role=db <password.txt"
+const secretHint = "For example: pacectl secret set db-password --to=role=db <~/password.txt"
 
 func secretCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
@@ -78,7 +78,7 @@ func setSecretCmd(s *session.Session) *cobra.Command {
 			"With all, every machine that joins later gets the secret too.\n" +
 			"Ids add up. Labels narrow each other down, and two values of one label mean either.\n" +
 			"Without --to, an existing secret keeps its machines. If a machine loses it, the command asks first.",
-		Example:     "  pacectl secret set db-password --to=role=db <password.txt",
+		Example:     "  pacectl secret set db-password --to=role=db <~/password.txt",
 		Annotations: handlesVia,
 		RunE:        func(_ *cobra.Command, args []string) error { return setSecret(s, args[0], options) },
 	}
