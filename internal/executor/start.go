@@ -248,6 +248,7 @@ func (a *applier) newAttempt(old state, attempt int64, bundle authorizedBundle, 
 		s.Status.PreviousPush = s.LastGood.Push
 		s.Status.Unhealthy = old.Status.Unhealthy
 		s.Status.UnhealthyLine = old.Status.UnhealthyLine
+		s.CheckCutShort = old.CheckCutShort
 		s.Status.Drift = old.Status.Drift
 		s.Status.Repair = request.Repair && s.LastGood.SHA256 == header.SHA256
 	}
