@@ -16,6 +16,8 @@ type Recovery struct {
 	// ID is random. Two restores of one backup have the same epoch and revisions, and only this tells them apart.
 	ID       string `json:"id,omitempty"`
 	Revision uint64 `json:"revision"` // of the Recover command; all earlier changes may be outdated
+	// Paused is true until an operator ends the pause that the recovery has started.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // Recovery returns the latest recovery. It is zero if there was none.
@@ -60,7 +62,7 @@ func (c Recover) edit(tx *transaction, m *Member) *refusal {
 	m.Role = RoleVoter
 	m.Awaited = false
 	tx.data.Epoch++
-	tx.data.Recovery = Recovery{ID: c.RecoveryID, Revision: tx.Revision()}
+	tx.data.Recovery = Recovery{ID: c.RecoveryID, Revision: tx.Revision(), Paused: true}
 
 	// Cancel any order to merge into another fleet.
 	tx.merging = nil

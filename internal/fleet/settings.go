@@ -109,6 +109,7 @@ func (c Set) apply(tx *transaction) *refusal {
 	case tx.Bool(SettingRolloutPaused):
 		tx.audit("queue-pause", "", "")
 	default:
+		tx.data.Recovery.Paused = false
 		tx.audit("queue-resume", "", "")
 	}
 	return nil

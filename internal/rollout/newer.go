@@ -433,7 +433,7 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 
 	status := &api.RecoveryStatus{
 		Newer: []api.NewerData{}, More: max(len(items)-maxNewer, 0), Unreported: len(unreported),
-		Takeover: v.Takeover(),
+		Paused: v.Recovery().Paused, Takeover: v.Takeover(),
 	}
 	for _, item := range items[:min(len(items), maxNewer)] {
 		newer := api.NewerData{Kind: item.kind, Name: item.name, Machines: len(holders[item])}
