@@ -90,6 +90,7 @@ func (c *Client) logIn(ctx context.Context, conn net.Conn, target string) *Error
 		c.acceptedAt = now
 		c.refusals = 0
 		c.retryAt = time.Time{}
+	case c.proxy.password == "": // No login was sent, so no account can be locked. Other targets may need no login.
 	case failure.RefusesLogin() && !now.Before(c.retryAt): // Logins that overlapped count as one.
 		c.refusal = *failure
 		c.refusal.Wait = loginWaits[min(c.refusals, len(loginWaits)-1)]

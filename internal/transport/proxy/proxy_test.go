@@ -98,3 +98,22 @@ func TestDial(t *testing.T) {
 		}
 	})
 }
+
+// A proxy may pass a voter's public address without a login, and demand one for its private address.
+func TestOnlyARefusedPasswordBlocksOtherTargets(t *testing.T) {
+	for text, blocks := range map[string]bool{"proxy:3128": false, "u@proxy:3128": false, "u:x@proxy:3128": true} {
+		p, err := Parse(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := NewClient(p, answering("HTTP/1.1 407 Login\r\n\r\n"))
+		if _, err := client.Dial(t.Context(), "10.0.0.1:6674"); err == nil {
+			t.Fatalf("%s: the refusal was ignored", text)
+		}
+
+		client.dial = answering("HTTP/1.1 200 OK\r\n\r\n")
+		if _, err := client.Dial(t.Context(), "alder:443"); (err != nil) != blocks {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
