@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -219,5 +220,18 @@ func TestPassphraseSources(t *testing.T) {
 	rest := make([]byte, 8)
 	if n, _ := r.Read(rest); string(rest[:n]) != "next" {
 		t.Errorf("it read on: %q is left", rest[:n])
+	}
+}
+
+func TestRestoreTakesOverOnlyAPublicAddress(t *testing.T) {
+	for address, isPublic := range map[string]bool{
+		"fleet.example.net": true, "203.0.113.1:443": true, "100.128.0.1": true,
+		"10.0.0.1": false, "100.101.102.103": false, "[fd7a:115c:a1e0::1]:6674": false,
+	} {
+		restoration := Restoration{saved: fleet.New().View()}
+		restoration.backup.Advertise = address
+		if got := restoration.settings(); slices.Contains(got, "--advertise="+address) != isPublic {
+			t.Errorf("%s: got %q", address, got)
+		}
 	}
 }

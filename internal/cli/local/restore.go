@@ -262,6 +262,9 @@ func (r *Restoration) Preview() api.RestorePreview {
 	return preview
 }
 
+// sharedAddresses is the range of RFC 6598. Tailscale and carrier-grade NAT use it for private addresses.
+var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
+
 // settings returns the flags of pace-node that give the new voter the old voter's name and public address.
 // They leave out what belongs to the old machine's own interfaces: a private address, and where a port is bound.
 func (r *Restoration) settings() []string {
@@ -272,7 +275,8 @@ func (r *Restoration) settings() []string {
 
 	endpoint, invalid := formation.ParseSeed(r.backup.Advertise)
 	address, _ := netip.ParseAddrPort(endpoint) // zero for a DNS name
-	if invalid == nil && !address.Addr().IsPrivate() {
+	isPrivate := address.Addr().IsPrivate() || sharedAddresses.Contains(address.Addr().Unmap())
+	if invalid == nil && !isPrivate {
 		flags = append(flags, "--advertise="+r.backup.Advertise)
 	}
 
