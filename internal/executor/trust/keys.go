@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
 )
 
@@ -48,6 +49,21 @@ func (h Home) Keys() ([]signed.Key, error) {
 // It refuses a key that the fleet has removed, or that this machine already trusts with a limit.
 // The error wraps fs.ErrPermission if this account may not change the keys.
 func (h Home) Trust(ctx context.Context, key signed.Key) error {
+	if err := h.makeKeysFolder(); err != nil {
+		return err
+	}
+
+	unlock := h.lockKeys()
+	err := h.addKey(key)
+	unlock()
+	if err != nil {
+		return err
+	}
+	return h.systemctl(ctx, "start", SocketUnit)
+}
+
+// addKey adds key to KeysFile. The caller holds the lock of the keys.
+func (h Home) addKey(key signed.Key) error {
 	if err := signed.CheckKeyType(key); err != nil {
 		return err
 	}
@@ -66,35 +82,60 @@ func (h Home) Trust(ctx context.Context, key signed.Key) error {
 	if signed.IndexKey(keys, key.Fingerprint()) < 0 {
 		keys = append(keys, key)
 	}
-	if err := h.writeKeys(keys); err != nil {
-		return err
-	}
-	return h.systemctl(ctx, "start", SocketUnit)
+	return h.writeKeys(keys)
 }
 
 // Distrust removes a key. No script that it signed starts afterwards. Removing the last key stops the root unit.
 func (h Home) Distrust(ctx context.Context, fingerprint string) error {
-	keys, err := h.Keys()
-	if err != nil {
+	remaining, err := h.removeKey(fingerprint)
+	if err != nil || remaining > 0 {
 		return err
 	}
+	return h.systemctl(ctx, "stop", SocketUnit)
+}
+
+// removeKey removes a key from KeysFile, and returns how many keys remain.
+func (h Home) removeKey(fingerprint string) (remaining int, err error) {
+	unlock := h.lockKeys()
+	defer unlock()
+
+	keys, err := h.Keys()
+	if err != nil {
+		return 0, err
+	}
 	if signed.IndexKey(keys, fingerprint) < 0 {
-		return fmt.Errorf("%s is not a trusted key; to list the keys, run: pacectl trust", fingerprint)
+		return 0, fmt.Errorf("%s is not a trusted key; to list the keys, run: pacectl trust", fingerprint)
 	}
 
 	// The history is a file of fingerprints. A key that is in the history but not in KeysFile counts as removed, so
 	// neither an invite nor the fleet's signer list adds it again.
 	if err := h.addToHistory(fingerprint); err != nil {
-		return err
+		return 0, err
 	}
 	keys = slices.DeleteFunc(keys, func(k signed.Key) bool { return k.Fingerprint() == fingerprint })
-	if err := h.writeKeys(keys); err != nil {
+	return len(keys), h.writeKeys(keys)
+}
+
+// lockKeys waits until no other process changes the keys. Each change reads the files and writes them whole, so it
+// would otherwise bring back a key that another process has just removed.
+// Unlock before you call systemctl, which may wait for a root unit that waits for this lock.
+//
+// If the lock is not available, as on a file system without locks, the change goes on. A removal must work there too.
+func (h Home) lockKeys() (unlock func()) {
+	unlock, err := durable.Lock(filepath.Join(filepath.Dir(h.KeysFile), terms.KeysLockFile))
+	if err != nil {
+		return func() {}
+	}
+	return unlock
+}
+
+// makeKeysFolder creates a missing folder of KeysFile for this account only. Its parents get the usual permissions.
+func (h Home) makeKeysFolder() error {
+	folder := filepath.Dir(h.KeysFile)
+	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
 		return err
 	}
-	if len(keys) > 0 {
-		return nil
-	}
-	return h.systemctl(ctx, "stop", SocketUnit)
+	return durable.MakeFolder(folder)
 }
 
 func (h Home) writeKeys(keys []signed.Key) error {
@@ -103,15 +144,6 @@ func (h Home) writeKeys(keys []signed.Key) error {
 	}
 	if len(keys) == 0 { // Without the file, the systemd units do not start.
 		return durable.Remove(h.KeysFile)
-	}
-
-	// If the folder is missing, create it for this account only. Its parents get the usual permissions.
-	folder := filepath.Dir(h.KeysFile)
-	if err := os.MkdirAll(filepath.Dir(folder), 0o755); err != nil {
-		return err
-	}
-	if err := durable.MakeFolder(folder); err != nil {
-		return err
 	}
 
 	var text []byte

@@ -2,6 +2,7 @@ package trust_test
 
 import (
 	"os"
+	"sync"
 	"testing"
 
 	"pace-node/internal/executor/trust"
@@ -25,4 +26,30 @@ func TestKeysWithByteOrderMark(t *testing.T) {
 	if keys, err := home.Keys(); err != nil || len(keys) != 1 {
 		t.Errorf("got %v, %v", keys, err)
 	}
+}
+
+func TestSimultaneousChangesOfTheKeysAllCount(t *testing.T) {
+	home := trust.Locate(t.TempDir())
+	var keys []signed.Key
+	for range 8 {
+		keys = append(keys, bundletest.NewKey(t).Public)
+	}
+
+	changeAll := func(want int, change func(signed.Key) error) {
+		var changes sync.WaitGroup
+		for _, key := range keys {
+			changes.Go(func() {
+				if err := change(key); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		changes.Wait()
+
+		if trusted, err := home.Keys(); err != nil || len(trusted) != want {
+			t.Fatalf("got %d keys, want %d: %v", len(trusted), want, err)
+		}
+	}
+	changeAll(len(keys), func(key signed.Key) error { return home.Trust(t.Context(), key) })
+	changeAll(0, func(key signed.Key) error { return home.Distrust(t.Context(), key.Fingerprint()) })
 }

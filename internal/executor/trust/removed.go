@@ -24,6 +24,20 @@ import (
 // It may be called repeatedly, and returns false without an error only for a removed key.
 // Invites stay in settings and install scripts, so a restart or an upgrade must not undo the removal.
 func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err error) {
+	if err := h.makeKeysFolder(); err != nil {
+		return false, err
+	}
+	if trusted, err = h.addKeyOnce(key); err != nil || !trusted {
+		return false, err
+	}
+	return true, h.systemctl(ctx, "start", SocketUnit)
+}
+
+// addKeyOnce changes the files for TrustOnce.
+func (h Home) addKeyOnce(key signed.Key) (trusted bool, err error) {
+	unlock := h.lockKeys()
+	defer unlock()
+
 	keys, err := h.Keys()
 	if err != nil {
 		return false, err
@@ -38,7 +52,7 @@ func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err 
 	if wasRemoved {
 		return false, nil
 	}
-	if err := h.Trust(ctx, key); err != nil {
+	if err := h.addKey(key); err != nil {
 		return false, err
 	}
 	// Add the key to the history now. Then it counts as removed even if somebody deletes it with an editor.
@@ -59,6 +73,9 @@ func (h Home) HasRemoved(fingerprint string) bool {
 // A restore calls it. Say this machine left the fleet in May, and the fleet removed mallory's key in June. The machine
 // still trusts that key, and is about to get all of the fleet's secrets.
 func (h Home) ForgetFleetKeys() error {
+	unlock := h.lockKeys()
+	defer unlock()
+
 	old, err := h.trustState()
 	if err != nil {
 		return err

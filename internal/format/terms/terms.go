@@ -20,6 +20,7 @@ const (
 	TrustedKeysFile = "trusted-keys" // keys that may sign bundles
 	KeyHistoryFile  = "key-history"  // keys that were ever trusted, so that an old invite cannot undo a key's removal
 	SignersFile     = "signers"      // the version of the fleet's signer list that TrustedKeysFile follows
+	KeysLockFile    = "keys.lock"    // locked while a process changes the trusted keys
 	BundleDir       = "bundle"       // unpacked bundles and the last result
 )
 

@@ -75,9 +75,15 @@ func Remove(path string) error {
 }
 
 // Lock creates the file at path if needed, and waits until no other process holds a lock on it.
-// The lock also ends with the process.
+// The lock also ends with the process. Lock fails if path is a link that leaves its folder.
 func Lock(path string) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	folder, err := os.OpenRoot(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	defer folder.Close()
+
+	f, err := folder.OpenFile(filepath.Base(path), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
