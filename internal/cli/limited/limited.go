@@ -77,6 +77,13 @@ func gainOf(key signed.Key, before, after situation) gain {
 		}
 	}
 
+	// A machine that enters the limit may still have the secrets of its old labels, for example in a placed file.
+	for _, m := range g.entering {
+		if old := session.WithID(before.members, m.ID); old.ID != "" {
+			reached = append(reached, old)
+		}
+	}
+
 	readable := session.SecretsOn(before.secrets, withinBefore)
 	nowReadable := session.SecretsOn(after.secrets, reached)
 	g.secrets = slicesx.Filter(after.secrets, func(s api.SecretStatus) bool {
