@@ -149,9 +149,10 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 	decision := status.Fleet.Decide(request, r.ID, key, r.Endpoint)
 	losesVote := endsVote(decision)
 
+	var warning string
 	var err error
 	if losesVote {
-		err = t.takeVote(ctx, request, r.ID, by)
+		warning, err = t.takeVote(ctx, request, r.ID, by)
 	} else {
 		err = t.carryOut(ctx, decision, by)
 	}
@@ -161,9 +162,8 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 
 	// An invite lists the voters through which a new machine may join. So warn about the invites that list this voter.
 	// Skip that after "pacectl leave", because the answer then goes to the machine that leaves, and not to an operator.
-	warning := ""
 	if losesVote && request != fleet.RequestLeave {
-		warning = inviteWarning(status.Fleet, r.ID)
+		warning += inviteWarning(status.Fleet, r.ID)
 	}
 	if decision.Do != fleet.DoDemoteAndRemove {
 		return decision.Text + warning, nil
