@@ -45,7 +45,7 @@ func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) 
 		who, f.Name(removed[at]))
 }
 
-// stopsLeftBy returns a sentence for each change that stays stopped after m is removed.
+// stopsLeftBy returns a sentence for each change that may stop, or stays stopped, when m is removed.
 // A failure still counts after the removal, because the change may be what broke that machine.
 func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
 	if m.Configuration == planner.Applying {
