@@ -134,7 +134,7 @@ func (f EnvFile) Snapshot() (restore func() error, err error) {
 	return func() error { return f.replace(string(text)) }, nil
 }
 
-// replace writes the whole file. It keeps a symbolic link, a mode and a group that an administrator has set.
+// replace writes the whole file. It keeps a symbolic link, a mode, an owner and a group that an administrator has set.
 func (f EnvFile) replace(text string) error {
 	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
 		f.Path = target
@@ -148,7 +148,7 @@ func (f EnvFile) replace(text string) error {
 	if _, err := UpdateFile(f.Path, text, old.Mode().Perm()); err != nil {
 		return err
 	}
-	return keepGroup(f.Path, old)
+	return keepOwner(f.Path, old)
 }
 
 // withValues returns the text of the file that entries came from, with values assigned.

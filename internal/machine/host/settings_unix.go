@@ -8,8 +8,9 @@ import (
 	"syscall"
 )
 
-// keepGroup gives a file the group of the file that it has replaced. The service may need that group to read it.
-func keepGroup(path string, old fs.FileInfo) error {
-	const sameOwner = -1
-	return os.Lchown(path, sameOwner, int(old.Sys().(*syscall.Stat_t).Gid))
+// keepOwner gives a file the owner and the group of the file that it has replaced.
+// The service may need either of them to read the file.
+func keepOwner(path string, old fs.FileInfo) error {
+	owner := old.Sys().(*syscall.Stat_t)
+	return os.Lchown(path, int(owner.Uid), int(owner.Gid))
 }
