@@ -188,7 +188,10 @@ func TestUnitTests(t *testing.T) {
 			"TestProgramCleansUpAndItsBatchFileStops", "TestProgramMayBreakAway", "TestProgramGetsTheCurrentVariables",
 		},
 		"statedir.test.exe": {"TestWriteWaitsForAVirusScanner"},
-		"local.test.exe":    {"TestBackupAndRestore", "TestAnOrdinaryUserCreatesNoSecondIdentity"},
+		"local.test.exe": {
+			"TestBackupAndRestore", "TestAnOrdinaryUserCreatesNoSecondIdentity",
+			"TestReplacementBeforeTheFirstCheckIsNoticed",
+		},
 		"executor.test.exe": {"TestWindowsPlacesAndRevertsFiles"},
 		"windows.test.exe":  {"TestNextStartLogsACrash"},
 	} {
