@@ -3,6 +3,8 @@
 package msi
 
 import (
+	"os"
+	"strings"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -51,9 +53,25 @@ func TestFailedInstallLeavesNothing(t *testing.T) {
 	w.IsNotInstalled()
 }
 
+func TestOrdinaryUserCanOnlyAskForARemoval(t *testing.T) {
+	w := kit.BootWine(t)
+	// Wine sets AdminUser for every account. So this copy of the package tests a property that nobody sets.
+	msi, err := os.ReadFile(kit.Prepared(t, kit.New+"/*.msi"))
+	kit.Must(t, err)
+	w.Write(`C:\`+kit.New+".msi", strings.ReplaceAll(string(msi), "AdminUser OR", "NoSuchOne OR"))
+	w.Install(kit.New)
+
+	for _, properties := range []string{
+		"PACE_NAME=birch", "REMOVE=ALL PACE_JOIN=pace1-x", "REMOVE=ALL ADDDEFAULT=ALL",
+	} {
+		w.Msiexec("/i", kit.New, properties).Exits(kit.ConditionFailed)
+	}
+	w.Uninstall(kit.New)
+}
+
 func TestDisabledServiceStaysDisabled(t *testing.T) {
 	w := kit.BootWine(t)
-	w.Install(kit.Old)
+	w.Install(kit.Old, "PACE_FIREWALL_ALLOW=10.0.0.0/8")
 	w.AwaitHealthy()
 	w.StopService()
 	w.Run("reg", "add", kit.ServiceKey, "/v", "Start", "/t", "REG_DWORD", "/d", "4", "/f") // Wine has no sc config
@@ -61,6 +79,11 @@ func TestDisabledServiceStaysDisabled(t *testing.T) {
 	// Only --install-service stores these, and that would enable the service.
 	w.Msiexec("/i", kit.New, "PACE_JOIN=pace1-x").Exits(kit.ConditionFailed)
 	w.Msiexec("/i", kit.New, "PACE_NAME=birch").Exits(kit.ConditionFailed)
+
+	// Only that command updates the firewall rules, too.
+	w.Msiexec("/i", kit.New, "PACE_FIREWALL_ALLOW=10.1.0.0/16").Exits(kit.ConditionFailed)
+	w.Msiexec("/i", kit.New, "PACE_DISCOVERY_REPLY_PORT=7000").Exits(kit.ConditionFailed)
+	w.HasSettings("PACE_FIREWALL_ALLOW=10.0.0.0/8", "PACE_DISCOVERY_REPLY_PORT=6682")
 
 	w.Install(kit.New)
 	w.Run("sc", "query", "PaceNode").Contains("STOPPED")
