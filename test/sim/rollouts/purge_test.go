@@ -26,13 +26,29 @@ func (installedService) Purge(context.Context, string, func(*machinehost.Report)
 	return machinehost.Report{}, nil
 }
 
+func (installedService) Uninstall(context.Context, string) (machinehost.Report, error) {
+	return machinehost.Report{Changes: []string{"stopped pace-node"}}, nil
+}
+
 // purge runs a purge on h, and returns all that it printed.
 func (s *site) purge(h *host, status int, flags ...string) string {
 	s.Helper()
+	return s.uninstall(h, status, append(flags, "--purge")...)
+}
+
+func (s *site) uninstall(h *host, status int, flags ...string) string {
+	s.Helper()
 	var output strings.Builder
 	env := cli.Env{Host: installedService{dir: h.Dir}, Node: h.API().AsAdmin, Stdout: &output, Stderr: &output}
-	s.Equal(runProgram(s.Context(), env, append([]string{"--uninstall-service", "--purge"}, flags...)), status)
+	s.Equal(runProgram(s.Context(), env, append([]string{"--uninstall-service"}, flags...)), status)
 	return output.String()
+}
+
+func TestUninstallWarnsOnlyOnAVoter(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		s.Contains(s.uninstall(s.hosts[0], 0), "only voter")
+		s.Equal(strings.Contains(s.uninstall(s.hosts[1], 0), "voter"), false)
+	})
 }
 
 func TestPurgeWithoutAQuestionSaysWhatTheFleetLoses(t *testing.T) {
