@@ -100,7 +100,10 @@ func TestSeedAtInstall(t *testing.T) {
 	h.HasSeeds("10.79.0.77:6674", "[fd00::1]:6674")
 
 	h.Run("dpkg -P pace-node", "echo 'pace-node pace-node/fleet-seed string 10.79.0.66' | debconf-set-selections")
-	h.Install(kit.New)
+	// A user's helper causes a warning, and costs no other setting.
+	h.Run("install -o nobody /dev/null /etc/helper.sh")
+	h.Run("PACE_PROVISION_HELPER='sh /etc/helper.sh' dpkg -i " + h.Package(kit.New, "deb")).
+		Contains("chown root /etc/helper.sh")
 	h.HasSeeds("10.79.0.66:6674")
 
 	// An edit overrides debconf's answer.
