@@ -44,6 +44,7 @@ type Node struct {
 	HasService bool     `json:"has_service"`
 	Running    bool     `json:"running"`
 	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys
+	Removed    []string `json:"removed"`     // the fingerprints of the signing keys that it has removed
 	SignerList bool     `json:"signer_list"` // it follows a fleet's signer list
 
 	// The other fields are zero until the node has started once.

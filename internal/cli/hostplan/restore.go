@@ -2,8 +2,9 @@ package hostplan
 
 // DecideRestore returns what "pacectl restore --to" does with its host. hasBackup says that an earlier run has restored
 // the same backup there. The action is Install, Join, or Keep for such a host. Otherwise the error says why not.
-func DecideRestore(host Host, fleetID string, hasBackup bool) (Action, error) {
-	action, err := decideAction(host, fleetID)
+// key is the fingerprint of the signing key.
+func DecideRestore(host Host, fleetID, key string, hasBackup bool) (Action, error) {
+	action, err := decideAction(host, fleetID, key)
 	switch {
 	case action != Keep:
 		return action, err

@@ -50,6 +50,9 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 		node.Trusted = append(node.Trusted, key.Fingerprint())
 	}
 	node.SignerList = following.ID != ""
+	if node.Removed, err = home.RemovedKeys(); err != nil {
+		return err
+	}
 
 	record, key, err := m.readKey()
 	if err != nil && !errors.Is(err, statedir.ErrEmpty) {

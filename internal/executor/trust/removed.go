@@ -68,6 +68,13 @@ func (h Home) HasRemoved(fingerprint string) bool {
 	return removedByList || slices.Contains(history, fingerprint)
 }
 
+// RemovedKeys returns the fingerprints of the keys that count as removed.
+func (h Home) RemovedKeys() ([]string, error) {
+	state, err := h.trustState()
+	isTrusted := func(fingerprint string) bool { return signed.IndexKey(state.keys, fingerprint) >= 0 }
+	return slices.DeleteFunc(state.history, isTrusted), err
+}
+
 // ForgetFleetKeys drops the keys that an invite or a signer list has named. Unlike removed keys, they can come back.
 //
 // A restore calls it. Say this machine left the fleet in May, and the fleet removed mallory's key in June. The machine
