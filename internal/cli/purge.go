@@ -8,7 +8,6 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/files"
-	"pace-node/internal/formation"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
@@ -42,17 +41,12 @@ func purge(s *session.Session) error {
 	}
 
 	change, err := plan.Run(s.Ctx)
-	wasOnlyVoter := node != nil && isVoter(plan.Record) && node.View.VotersTotal <= 1
+	wasOnlyVoter := node != nil && plan.Record.IsVoter() && node.View.VotersTotal <= 1
 	if plan.Record.Established && !wasOnlyVoter {
 		change.Notes = append(change.Notes,
 			"its fleet still lists this machine. On a voter, run: sudo pacectl remove "+plan.Record.NodeID)
 	}
 	return printServiceChange(s.UI, change, err)
-}
-
-// isVoter is also true for a machine that is alone in a fleet that somebody has used.
-func isVoter(record statedir.Record) bool {
-	return record.Mode == formation.Voter || (record.Mode == formation.Solitary && record.Established)
 }
 
 // fleetLoss says what the fleet loses by a purge of this machine. node may be nil.
@@ -61,11 +55,11 @@ func fleetLoss(plan local.Purge, node *api.NodeStatus) loss {
 	lose := func(what string, toAvoid ...string) loss { return loss{what: []string{what}, toAvoid: toAvoid} }
 
 	switch {
-	case !isVoter(plan.Record) && plan.HoldsVoterData:
+	case !plan.Record.IsVoter() && plan.HoldsVoterData:
 		return lose("This machine was a voter. It may have the last copy of that fleet's state and secrets.")
-	case !isVoter(plan.Record) && plan.Record.Established:
+	case !plan.Record.IsVoter() && plan.Record.Established:
 		return lose("This machine is in " + fleet + ". If all voters are lost, it may be needed for a recovery.")
-	case !isVoter(plan.Record):
+	case !plan.Record.IsVoter():
 		return loss{}
 	case node == nil:
 		return lose("This machine is a voter of "+fleet+". It may have the last copy of its state, secrets and pushes.",

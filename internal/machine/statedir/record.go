@@ -95,6 +95,11 @@ const (
 	FromFormerVoter = "former-voter" // the state that this learner kept in FormerVoterDir when it was a voter
 )
 
+// IsVoter is also true for a machine that is alone in a fleet that somebody has used.
+func (r Record) IsVoter() bool {
+	return r.Mode == formation.Voter || (r.Mode == formation.Solitary && r.Established)
+}
+
 // validate returns ErrRecord with the names of the invalid fields.
 func (r *Record) validate() error {
 	var invalid []string
