@@ -487,8 +487,8 @@ func (s *Service) recoveryWarning(v *fleet.View) (text string) {
 	if newer := status.Summary(); newer != "" {
 		text += " Machines still have newer data than the fleet: " + newer + "."
 	}
-	// Mention the machines without an answer only until the first push after the recovery.
-	if status.Unreported > 0 && v.RecoveredSincePush() {
+	// Mention the machines without an answer when the recovery's pause ends, and later only until the first push.
+	if status.Unreported > 0 && (status.Paused || v.RecoveredSincePush()) {
 		text += " " + display.Plural(status.Unreported, "machine has", "machines have") +
 			" not reported since the recovery, and may have newer data, or a failure."
 	}
