@@ -95,7 +95,7 @@ func TestScriptsDoNotInheritLaunchdsDefaults(t *testing.T) {
 	t.Setenv("HOME", "")
 
 	m := newMachine(t, "")
-	m.applies(m.bundle(1, "env", "test $(umask) = 0022", `test -n "$HOME"`, "echo $PATH | grep /usr/local/bin"))
+	m.applies(m.bundle(1, "env", "test $(umask) = 0022", `test -n "$HOME"`, "echo $PATH | grep /usr/sbin"))
 }
 
 func TestKilledBackgroundWorkIsAFailure(t *testing.T) {

@@ -16,6 +16,9 @@ import (
 // macPathFiles matches the files in which installers on macOS list their folders, one on each line.
 var macPathFiles = "/etc/paths.d/*"
 
+// localPrograms is the usual folder for programs that are not part of the system.
+var localPrograms = "/usr/local/bin"
+
 // pathLine matches a line that sets PATH in the file loginVariables, which is /etc/environment.
 var pathLine = lazy.Regexp(`(?m)^[ \t]*(?:export[ \t]+)?PATH=["']?([^"'\n#]*)`)
 
@@ -24,16 +27,16 @@ func systemVariables() []string { return os.Environ() }
 
 // systemPath returns the PATH of this process, followed by the usual folders and by those that every login gets.
 //
-// The first folder that has a program wins. So on macOS, /usr/local/bin comes after the system's folders.
-// With Homebrew, an ordinary user owns /usr/local/bin, and could otherwise replace the system's tools.
+// It adds no folder that another user can change, such as /usr/local/bin with Homebrew. Even the last place is unsafe,
+// because scripts try programs that a machine may lack, such as apt-get.
 func systemPath() []string {
-	usual := []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
+	usual := []string{"/usr/local/sbin", localPrograms, "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 	if runtime.GOOS == "darwin" {
-		usual = []string{"/usr/bin", "/bin", "/usr/sbin", "/sbin", "/opt/pace-node/bin", "/usr/local/bin"}
+		usual = []string{"/usr/bin", "/bin", "/usr/sbin", "/sbin", "/opt/pace-node/bin", localPrograms}
 	}
 
-	safeLoginFolders := slices.DeleteFunc(loginPath(), othersMayWrite)
-	return slices.Concat(filepath.SplitList(os.Getenv("PATH")), usual, safeLoginFolders)
+	added := slices.DeleteFunc(slices.Concat(usual, loginPath()), othersMayWrite)
+	return slices.Concat(filepath.SplitList(os.Getenv("PATH")), added)
 }
 
 // loginPath returns the folders that the system adds to the PATH of a login.

@@ -11,6 +11,20 @@ import (
 	"testing"
 )
 
+func TestPathHasLocalProgramsUnlessOthersCanAddSome(t *testing.T) {
+	defer func(folder string) { localPrograms = folder }(localPrograms)
+	localPrograms = t.TempDir()
+
+	for mode, isSafe := range map[os.FileMode]bool{0o755: true, 0o775: false} {
+		if err := os.Chmod(localPrograms, mode); err != nil {
+			t.Fatal(err)
+		}
+		if path := searchPath(); slices.Contains(path, localPrograms) != isSafe {
+			t.Errorf("with mode %o, got %q", mode, path)
+		}
+	}
+}
+
 func TestPathHasTheFoldersOfALogin(t *testing.T) {
 	linux, mac, shared, etc := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	variables, paths := loginVariables, macPathFiles
