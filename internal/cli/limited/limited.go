@@ -105,7 +105,8 @@ func (g gain) describe() (lines []string) {
 	name := func(m session.Member) string { return cmp.Or(m.Name, m.ID) }
 	key := "The limited key " + signing.ShowSigner(g.key.Comment, g.key.Fingerprint())
 	if len(g.entering) > 0 {
-		lines = append(lines, fmt.Sprintf("%s becomes root on %s, because it signs for %s.",
+		lines = append(lines, fmt.Sprintf("%s becomes root on %s, because it signs for %s. "+
+			"It can read any secret that earlier labels have left there.",
 			key, ui.List(slicesx.Map(g.entering, name)), g.key.Only))
 	}
 	if len(g.leaving) > 0 {
