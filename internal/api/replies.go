@@ -13,7 +13,7 @@ import (
 )
 
 // ResetHint is the advice for a machine whose key is revoked.
-const ResetHint = "To join again, stop that machine's node and run there: pace-node --reset-identity"
+const ResetHint = "To join again, stop that machine's node and run there: sudo pace-node --reset-identity"
 
 // Refuse returns an error that a retry will not fix. text says what failed and why, and hint says what to do.
 func Refuse(text, hint string) *wire.Error { return wire.NewError(wire.CodeRefusedByRule, text, hint) }

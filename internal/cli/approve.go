@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -79,7 +80,7 @@ func approveCmd(s *session.Session) *cobra.Command {
 		case approvesByName || approvesWithLabels:
 			// The operator wants to approve, but has not given --key, and there is no terminal to ask on.
 			// So nobody could compare the machine's key.
-			return ui.UsageError(`Run "pacectl key" on that machine, and add --key="KEY" here.`,
+			return ui.UsageError(`Run "sudo pacectl key" on that machine, and add --key="KEY" here.`,
 				"approving without a terminal needs the machine's key")
 		}
 
@@ -94,7 +95,7 @@ func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting 
 		t.Line("Joins are auto-approved for another %s.", ui.Duration(api.Millis(all.Window.LeftMS)))
 	}
 	if len(waiting) == 0 {
-		t.Line("No machine is waiting to join. If you expect one, run \"pacectl status\" on it.")
+		t.Line("No machine is waiting to join. If you expect one, run \"sudo pacectl status\" on it.")
 		if node, err := session.Fetch(s, api.GetNode); err == nil && node.Joining != nil {
 			t.Line("This machine has itself asked to join. %s", approvalHint(node.Joining, node.Conditions))
 		}
@@ -108,7 +109,8 @@ func printRequests(s *session.Session, t *ui.Text, all *api.EnrollList, waiting 
 	for _, r := range waiting {
 		warnAbout(t, r)
 	}
-	t.Line("\nCompare with \"pacectl key\" on the machine, then run: %s", s.Hint("pacectl approve NAME --key=KEY"))
+	t.Line("\nCompare with \"sudo pacectl key\" on the machine, then run: %s",
+		s.Hint("pacectl approve NAME --key=KEY"))
 }
 
 // warnAbout adds a warning line for each suspicious fact about a join request.
@@ -160,7 +162,12 @@ func presentRequest(out *ui.Console, request joinRequest, number, total int) {
 	t.Line("%s asked to join %s, from %s.",
 		ui.Bold(requestName(request)), ui.Ago(api.Millis(request.AgeMS)), request.Source)
 	warnAbout(t, request)
-	t.Line("Run \"pacectl key\" on it. It must show exactly this:")
+
+	showKey := "sudo pacectl key"
+	if strings.HasPrefix(request.Platform, "windows/") {
+		showKey = "pacectl key"
+	}
+	t.Line("Run %q on it. It must show exactly this:", showKey)
 	t.Key(request.Key)
 	fmt.Fprint(out.Stderr, t.String())
 }

@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/format/selector"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 type joinRequest = api.JoinRequest
@@ -54,7 +55,8 @@ func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinReq
 func parseKey(typed string) (identity.PublicKey, error) {
 	key, err := identity.ParsePublicKey(strings.Join(strings.Fields(typed), ""))
 	if err != nil {
-		return key, ui.UsageError(`Copy all 43 characters from "pacectl key" on that machine.`, "invalid key %q", typed)
+		return key, ui.UsageError(`Copy all 43 characters from "sudo pacectl key" on that machine.`,
+			"invalid key %q", typed)
 	}
 	return key, nil
 }
@@ -63,9 +65,9 @@ func parseKey(typed string) (identity.PublicKey, error) {
 func approvalHint(joining *api.PendingJoin, raised []api.ConditionStatus) string {
 	leader := display.Word(cmp.Or(joining.LeaderName, hostOf(joining.Endpoint)))
 	if conditions.SeedFailing.In(raised) {
-		return conditions.AskedWithoutSeed(leader) + "."
+		return suggest.Advice(conditions.AskedWithoutSeed(leader)) + "."
 	}
-	return "On " + leader + ", run: pacectl approve"
+	return suggest.Advice("On " + leader + ", run: sudo pacectl approve")
 }
 
 func hostOf(endpoint string) string {

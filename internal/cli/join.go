@@ -39,7 +39,7 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 	}
 	inv, err := invite.Parse(typed)
 	if err != nil {
-		hint := `Try again with the whole invite. If you have lost it, "pacectl invite" on a voter creates another.`
+		hint := `Try again with the whole invite. If it is lost, "sudo pacectl invite" on a voter creates another.`
 		if typed == "" {
 			hint = "To create an invite, run this on a voter: sudo pacectl invite"
 		}

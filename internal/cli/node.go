@@ -59,7 +59,7 @@ func membershipLines(t *ui.Text, node *api.NodeStatus) {
 	case node.Window.Armed:
 		t.Line("auto-approve (%d min left)", minutesLeft(node.Window))
 	case node.Window.AskOn != "": // Only the leader knows whether auto-approve is on.
-		t.Line("auto-approve  unknown here; run pacectl node on %s", node.Window.AskOn)
+		t.Line("auto-approve  unknown here; run sudo pacectl node on %s", node.Window.AskOn)
 	default:
 		t.Line("auto-approve  off")
 	}

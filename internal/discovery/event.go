@@ -99,7 +99,7 @@ func (x *Exchange) warnAboutKey(event Event, verdict RosterVerdict) {
 		x.counts[CountRefusedUnknownKey]++
 		event.Kind = EventUnknownKey
 		event.AddFlag = addFlag(&event)
-		event.Reason = "anybody can claim this; approve it only if pacectl key on your own machine shows this key"
+		event.Reason = "anybody can claim this; approve it only if sudo pacectl key on your own machine shows this key"
 	}
 	if verdict == RosterOtherKey {
 		event.Reason = "a member has this id with another key"

@@ -92,7 +92,7 @@ func refuse(why string, code wire.ErrorCode, hint, format string, args ...any) R
 func FullError() *wire.Error {
 	return wire.NewError(wire.CodeWaitingListFull,
 		fmt.Sprintf("the waiting list is full with %d join requests", MaxRows),
-		"Approve this machine by key on the leader: pace-node --cluster-admit-learner=ID@KEY")
+		"Approve this machine by key on the leader: sudo pace-node --cluster-admit-learner=ID@KEY")
 }
 
 // FleetFullError is the answer to a new machine while the fleet has no room for it. The machine keeps trying.
@@ -131,7 +131,7 @@ func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) R
 func (l *List) validate(r *Request, f *Facts) Result {
 	const (
 		upgrade       = "Upgrade this machine. It will then ask again."
-		resetIdentity = "Stop that machine's node and run there: pace-node --reset-identity"
+		resetIdentity = "Stop that machine's node and run there: sudo pace-node --reset-identity"
 		fixAddress    = "Fix --advertise on that machine, and remove --discovery-loopback."
 	)
 	validText := func(text string, limit int) bool { return len(text) <= limit && wire.ValidText(text) }

@@ -50,7 +50,7 @@ func (c AppendSignerList) apply(tx *transaction) *refusal {
 	tx.data.Signers = slices.Concat(tx.data.Signers[:c.Keep], []string{c.Signed})
 
 	if !SignersFit(tx.data.Signers) {
-		return refuse("Change the keys on each machine, with pacectl trust. Or move the machines to a new fleet.",
+		return refuse("Change the keys on each machine, with sudo pacectl trust. Or move the machines to a new fleet.",
 			"the signer list has been changed too often")
 	}
 

@@ -30,7 +30,7 @@ func ParsePin(text string) (*Pin, error) {
 	keys := strings.Split(list, ",")
 	switch {
 	case list == "":
-		return nil, errors.New("expected ID@KEY, but there is no key; copy fleet-id from pacectl node on a voter")
+		return nil, errors.New("expected ID@KEY, but there is no key; copy fleet-id from sudo pacectl node on a voter")
 	case !terms.ValidGeneratedID(id):
 		return nil, fmt.Errorf("the fleet's id must be 32 lowercase hex digits: %.80q", id)
 	case len(keys) > MaxPinKeys:

@@ -126,7 +126,7 @@ func (a fleetAdapter) Call(ctx context.Context, id string, method wire.Method, p
 	if a.manager.Status().Leads() && a.manager.View().Epoch() > 0 { // The epoch counts the fleet's recoveries.
 		return nil, wire.NewError(wire.CodeRosterNotApplied,
 			"it has not followed the recovery, and knows this leader as a removed machine",
-			"On it, run: "+suggest.FollowKey)
+			"On it, run: sudo "+suggest.FollowKey)
 	}
 	return answer, err
 }

@@ -97,7 +97,7 @@ func (s *Server) authorize(peer Peer, method wire.MethodInfo) error {
 	case kind == kindLimited:
 		return api.ErrLimitedLogin
 	case kind == kindRevoked:
-		const reset = "to join again, run pace-node --reset-identity on the removed machine"
+		const reset = "to join again, run sudo pace-node --reset-identity on the removed machine"
 		return wire.NewError(denied.Code, denied.Text, cmp.Or(denied.Hint, reset))
 	case denied != nil && denied.Code == wire.CodeMerged:
 		return denied // The error tells a former member which fleet this one merged into.

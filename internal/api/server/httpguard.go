@@ -22,7 +22,7 @@ func (h *HTTP) loopbackOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !addressOf(r.RemoteAddr).IsLoopback() {
 			h.countRefusal("not-served")
-			http.Error(w, "The page is served on loopback only. Run there: pacectl dashboard", http.StatusNotFound)
+			http.Error(w, "The page is served on loopback only. Run there: sudo pacectl dashboard", http.StatusNotFound)
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -22,7 +22,7 @@ func (k PublicKey) MachineID() string {
 func ParseIDAndKey(text string) (id string, key PublicKey, err error) {
 	id, keyText, ok := strings.Cut(text, "@")
 	if !ok {
-		return "", key, fmt.Errorf("%q is not <id>@<key>; run pace-node --print-identity on that machine", text)
+		return "", key, fmt.Errorf("%q is not <id>@<key>; run sudo pace-node --print-identity on that machine", text)
 	}
 	if !wire.ValidID(id) {
 		return "", key, fmt.Errorf("invalid id %q: use 1 to 64 of A-Z a-z 0-9 . _ -", id)

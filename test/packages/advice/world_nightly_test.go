@@ -114,7 +114,7 @@ func (w *world) pushFirewall() {
 // so that good advice from status cannot hide a cure that did nothing.
 func (w *world) awaitMember() {
 	w.machine.Until(`pacectl node --json | grep -q '"mode":"learner"' || ` +
-		`{ pacectl status | grep 'run: pacectl approve'; } || { pacectl status; false; }`)
+		`{ pacectl status | grep 'run: sudo pacectl approve'; } || { pacectl status; false; }`)
 	invited := w.hasValidInvite() // Ask this first, because a join deletes the invite.
 	mode := w.machine.Node().Mode
 	if !invited && mode != "learner" {
