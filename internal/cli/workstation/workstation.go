@@ -67,6 +67,18 @@ func (s *State) HostsOf(fleetID string) (hosts []string) {
 	return hosts
 }
 
+// KeysWithoutHost returns the signing keys of the fleets that have no known host, by fleet id.
+// Only these are for this machine's own node. That node may be hacked too, and claim to be in a host's fleet.
+func (s *State) KeysWithoutHost() map[string]string {
+	keys := map[string]string{}
+	for id, known := range s.Fleets {
+		if known.Key != "" && len(s.HostsOf(id)) == 0 {
+			keys[id] = known.Key
+		}
+	}
+	return keys
+}
+
 // Machine returns a host in lower case and without its account. So root@alder and alder share one entry in State.Hosts.
 func Machine(host string) string { return strings.ToLower(host[strings.LastIndex(host, "@")+1:]) }
 
