@@ -124,13 +124,10 @@ func (s Message) String() string {
 	return [...]string{
 		LogSeedFailed:      "Cannot reach a seed. Retrying",
 		LogSeedIsSelf:      "The seed is this machine itself. Skipping it",
-		LogSeedNotFollowed: "A seed only helps a member to find its voters. To change fleets, run: pacectl leave",
+		LogSeedNotFollowed: "This machine stays in its fleet. A seed only helps it to find its voters",
 		LogSRVFailed:       "DNS did not answer for seeds",
 		LogTargetRefused:   "The fleet does not match --fleet-id. Cancelling the join request",
 		LogAnswerRefused:   "Ignoring an unverified answer to the join request. Retrying",
 		LogMoveRefused:     "Cannot save this machine's membership. Nothing was changed",
 	}[s]
 }
-
-// Warn reports whether the message is a warning.
-func (s Message) Warn() bool { return s != LogSeedIsSelf && s != LogSRVFailed }

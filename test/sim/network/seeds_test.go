@@ -102,6 +102,18 @@ func TestSeedsWorkWithoutDiscovery(t *testing.T) {
 	})
 }
 
+func TestMemberKeepsItsSeedWithoutAWarning(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, seed := s.Pair()
+		member := voter.AddLearner(sim.Seed(seed.Endpoint()))
+		member.Restart()
+		s.Soon(member.Follows(voter))
+
+		s.Equal(s.Log.Lines("on="+member.Name, "level=WARN"), []string{})
+		s.Equal(len(s.Log.Lines("on="+member.Name, "level=INFO", formation.LogSeedNotFollowed.String())), 1)
+	})
+}
+
 func TestSeedNamesTheNewLeader(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		a, b, c := s.ThreeVoters()
