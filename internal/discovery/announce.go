@@ -237,5 +237,6 @@ func (x *Exchange) handleChallenge(in packet) {
 	key := x.cfg.Key.Public()
 	signature := x.cfg.Key.Sign(wire.DiscoveryProofMessage(challenge.FleetID, challenge.Nonce, summary, key))
 	x.counts[CountProofsSent]++
+	x.report(EventProofSent, Event{From: in.from})
 	x.reply(in, wire.EncodeProof(summary, challenge.Nonce, key, signature))
 }

@@ -34,6 +34,7 @@ func (x *Exchange) handleBeacon(in packet) {
 		return // A broadcast also reaches its sender.
 	}
 	x.counts[CountBeaconsHeard]++
+	x.report(EventBeaconHeard, Event{From: in.from})
 
 	if claim.Node == x.self.Node && claim.FleetID == x.self.FleetID {
 		x.challengeClone(in, claim)
@@ -105,6 +106,7 @@ func (x *Exchange) challenge(in packet, claim *wire.Summary) (nonce [32]byte, se
 	}
 
 	x.counts[CountChallengesSent]++
+	x.report(EventChallengeSent, Event{From: in.from})
 	x.reply(in, datagram)
 	return nonce, true
 }

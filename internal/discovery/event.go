@@ -15,10 +15,13 @@ import (
 // EventKind is the type of an Event.
 type EventKind uint8
 
-// Kinds of event. All but the first two are warnings, and each warning is reported at most once a minute.
+// Kinds of event. Those from EventUnknownKey on are warnings, and each warning is reported at most once a minute.
 const (
 	EventForeignProven   EventKind = iota // a machine of another fleet proved its summary
 	EventPeerProven                       // a member proved its summary
+	EventBeaconHeard                      // a beacon has arrived; it is unverified, so only From is set
+	EventChallengeSent                    // this node challenges the beacon from From
+	EventProofSent                        // this node answers the challenge from From
 	EventUnknownKey                       // a proof names this fleet, but its key is not that member's
 	EventRevokedKey                       // a proof names this fleet, but its key is revoked
 	EventForged                           // a proof has an invalid signature
@@ -33,6 +36,9 @@ func (k EventKind) String() string {
 	return [eventKinds]string{
 		EventForeignProven:   "foreign-proven",
 		EventPeerProven:      "peer-proven",
+		EventBeaconHeard:     "beacon-heard",
+		EventChallengeSent:   "challenge-sent",
+		EventProofSent:       "proof-sent",
 		EventUnknownKey:      "unknown-key",
 		EventRevokedKey:      "revoked-key",
 		EventForged:          "forged",

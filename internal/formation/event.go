@@ -84,6 +84,8 @@ const (
 	ActForeignClear
 	// ActLog logs Message: Endpoint, Origin, Err.
 	ActLog
+	// ActLogDecision logs what this machine has decided about Fleet: Decision.
+	ActLogDecision
 )
 
 // Action is work for the caller. Kind says which of the other fields are set; see the list of kinds.
@@ -100,6 +102,7 @@ type Action struct {
 	Revoked    bool               // for Rejected: the fleet has revoked this machine's key
 	Request    uint64
 	Fleet      Fleet
+	Decision   Decision
 	Why        Why
 	PinKey     identity.PublicKey // the key that is missing from the pin
 	Message    Message

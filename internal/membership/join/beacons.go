@@ -67,6 +67,7 @@ func (f *Finder) deliver(out discovery.Output) {
 		}
 	}
 	for _, event := range out.Events {
+		f.trace.event(event)
 		f.discovered(event)
 	}
 }
@@ -80,6 +81,8 @@ func (f *Finder) sendBeacon(beacon []byte) {
 	failed := f.port.Beacon(beacon)
 	if len(failed) >= f.usedInterfaces() { // it was sent nowhere
 		f.exchange.SendFailed(beacon)
+	} else {
+		f.trace.beaconSent()
 	}
 	if len(failed) == 0 {
 		board.Clear(conditions.BeaconsFailing)
@@ -111,12 +114,13 @@ func (f *Finder) sendBeacon(beacon []byte) {
 	}
 }
 
-// discovered acts on a discovery event. Discovery limits the rate of events. An event has a key or a summary only if
-// the sender has signed it. The caller holds f.mu.
+// discovered acts on a discovery event. Discovery limits the rate of warnings. An event has a key or a summary only
+// if the sender has signed it. The caller holds f.mu.
 func (f *Finder) discovered(event discovery.Event) {
 	status := f.manager.Status()
 	log := f.manager.Env.Log
 	switch event.Kind {
+	case discovery.EventBeaconHeard, discovery.EventChallengeSent, discovery.EventProofSent: // only for the trace
 	case discovery.EventForeignProven:
 		other := formation.FleetOf(&event.Summary, event.Key, formation.OriginBeacon, event.From)
 		// If this fleet still lists the sender as a member, the other fleet may have split off from this one.

@@ -54,6 +54,7 @@ type Finder struct {
 	request    *request     // the last join request, or nil
 	invite     *inviteState // never nil, even without an invite
 	health     observations // recent results, for the health checks
+	trace      *trace
 }
 
 // New opens the discovery sockets and reads a stored invite. The Finder's tasks end with ctx. Call Close after that.
@@ -68,6 +69,7 @@ func New(ctx context.Context, m *membership.Manager) (*Finder, error) {
 		ctx:       ctx,
 		wake:      make(async.Signal, 1),
 		invite:    newInviteState(),
+		trace:     newTrace(m.Env.Log),
 		formation: formation.New(cfg, time.Now()),
 		health:    observations{foreign: map[string]foreignFleet{}},
 	}
@@ -261,6 +263,8 @@ func (f *Finder) step(event formation.Event) {
 			f.showForeign()
 		case formation.ActLog:
 			f.logNotice(action)
+		case formation.ActLogDecision:
+			f.trace.decision(action)
 		}
 	}
 }

@@ -18,7 +18,8 @@ const (
 // Log writes at most one line a minute for each key. The line's "count" attribute is the number of calls since the
 // key's previous line. Log is safe for concurrent use, and starts no timer.
 type Log struct {
-	logger *slog.Logger
+	logger  *slog.Logger
+	maxKeys int
 
 	mu   sync.Mutex
 	keys map[string]logEntry
@@ -30,11 +31,14 @@ type logEntry struct {
 }
 
 // NewLog returns a Log that writes to logger. A nil logger discards everything.
-func NewLog(logger *slog.Logger) *Log {
+func NewLog(logger *slog.Logger) *Log { return NewLogWithKeys(logger, maxLogKeys) }
+
+// NewLogWithKeys is NewLog with another limit on the keys, and so on the lines in a minute.
+func NewLogWithKeys(logger *slog.Logger, maxKeys int) *Log {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
-	return &Log{logger: logger, keys: map[string]logEntry{}}
+	return &Log{logger: logger, maxKeys: maxKeys, keys: map[string]logEntry{}}
 }
 
 // Info logs at level info.
@@ -59,7 +63,7 @@ func (l *Log) allow(now time.Time, key string) (count int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if _, known := l.keys[key]; !known && len(l.keys) >= maxLogKeys {
+	if _, known := l.keys[key]; !known && len(l.keys) >= l.maxKeys {
 		key = "" // the shared entry
 	}
 
@@ -72,7 +76,7 @@ func (l *Log) allow(now time.Time, key string) (count int, ok bool) {
 
 	// If the table is full, make room: forget the keys whose minute has passed, along with their suppressed calls.
 	// A new key cannot use that room until its next call, because this call counts for the shared entry.
-	if len(l.keys) >= maxLogKeys {
+	if len(l.keys) >= l.maxKeys {
 		maps.DeleteFunc(l.keys, func(_ string, e logEntry) bool { return !now.Before(e.next) })
 	}
 	l.keys[key] = logEntry{next: now.Add(logInterval)}

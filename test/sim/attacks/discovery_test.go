@@ -217,3 +217,30 @@ func TestAttackerCannotFloodTheLog(t *testing.T) {
 		}
 	})
 }
+
+func TestDebugLogOfDiscoveryIsBoundedAndRepeatsNoClaim(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, x := s.Founder(), newAttacker(s)
+		claim := ownFleet(1)
+		claim.FleetID = "claimed-fleet"
+		claim.Node = "claimed-id"
+		challenge, _ := wire.EncodeChallenge(claim.FleetID, [32]byte{1}, wire.MaxDatagram)
+
+		before := len(s.Log.Lines())
+		for i := range 300 {
+			from := netip.AddrPortFrom(sim.Addr(1000+i), 40000)
+			x.sendFrom(from, a.Port.ListenerAddr(), wire.EncodeBeacon(encode(claim)))
+			x.sendFrom(from, a.Port.AnsweringAddr(), challenge)
+		}
+		if lines := len(s.Log.Lines()) - before; lines > 40 {
+			s.Errorf("the flood has caused %d log lines", lines)
+		}
+		s.Equal(len(s.Log.Lines("level=DEBUG", sim.Addr(1000).String()+":")), 3) // beacon, challenge and answer
+		s.Equal(s.Log.Lines("claimed-"), []string{})
+
+		// Control: a proof and the decision about it are logged, despite the flood.
+		x.prove(a, claim, x.key)
+		s.Equal(len(s.Log.Lines("level=DEBUG", x.key.Public().String())), 1)
+		s.Equal(len(s.Log.Lines("level=DEBUG", "fleet="+claim.FleetID)), 1)
+	})
+}
