@@ -32,6 +32,9 @@ type SettingsStore interface {
 type EnvFile struct {
 	Path string
 	Mode fs.FileMode // of a new file
+
+	// Account looks up the service's own account. It is nil on a system that has none.
+	Account func() (uid, gid int, ok bool)
 }
 
 // envPart matches one part of a value. Its four alternatives are a string in single quotes, a string in double quotes,
@@ -134,7 +137,7 @@ func (f EnvFile) Snapshot() (restore func() error, err error) {
 	return func() error { return f.replace(string(text)) }, nil
 }
 
-// replace writes the whole file. It keeps a symbolic link, a mode, an owner and a group that an administrator has set.
+// replace writes the whole file. It keeps a symbolic link, a mode and a group that an administrator has set.
 func (f EnvFile) replace(text string) error {
 	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
 		f.Path = target
@@ -148,7 +151,7 @@ func (f EnvFile) replace(text string) error {
 	if _, err := UpdateFile(f.Path, text, old.Mode().Perm()); err != nil {
 		return err
 	}
-	return keepOwner(f.Path, old)
+	return f.keepReadable(old)
 }
 
 // withValues returns the text of the file that entries came from, with values assigned.

@@ -2,5 +2,5 @@ package host
 
 import "io/fs"
 
-// keepOwner does nothing, because the service's settings are in the registry on Windows.
-func keepOwner(string, fs.FileInfo) error { return nil }
+// keepReadable does nothing, because the service's settings are in the registry on Windows.
+func (EnvFile) keepReadable(fs.FileInfo) error { return nil }
