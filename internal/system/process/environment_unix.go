@@ -3,6 +3,7 @@
 package process
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -35,8 +36,20 @@ func systemPath() []string {
 		usual = []string{"/usr/bin", "/bin", "/usr/sbin", "/sbin", "/opt/pace-node/bin", localPrograms}
 	}
 
-	added := slices.DeleteFunc(slices.Concat(usual, loginPath()), othersMayWrite)
-	return slices.Concat(filepath.SplitList(os.Getenv("PATH")), added)
+	usual = slices.DeleteFunc(usual, isUnsafeUsualFolder)
+	safeLoginFolders := slices.DeleteFunc(loginPath(), othersMayWrite)
+	return slices.Concat(filepath.SplitList(os.Getenv("PATH")), usual, safeLoginFolders)
+}
+
+// isUnsafeUsualFolder is othersMayWrite, except for the system's own folders and for a missing folder.
+func isUnsafeUsualFolder(folder string) bool {
+	if slices.Contains([]string{"/usr/sbin", "/usr/bin", "/sbin", "/bin"}, folder) {
+		return false // Whoever can change these already controls the machine, and no script works without them.
+	}
+	if _, err := os.Lstat(folder); errors.Is(err, os.ErrNotExist) {
+		return othersMayWrite(filepath.Dir(folder)) // A script may create it, install a program there, and run that.
+	}
+	return othersMayWrite(folder)
 }
 
 // loginPath returns the folders that the system adds to the PATH of a login.

@@ -25,6 +25,21 @@ func TestPathHasLocalProgramsUnlessOthersCanAddSome(t *testing.T) {
 	}
 }
 
+func TestPathHasMissingLocalProgramsUnlessOthersCanCreateTheFolder(t *testing.T) {
+	defer func(folder string) { localPrograms = folder }(localPrograms)
+	parent := t.TempDir()
+	localPrograms = parent + "/bin"
+
+	for mode, isSafe := range map[os.FileMode]bool{0o755: true, 0o775: false, os.ModeSticky | 0o777: false} {
+		if err := os.Chmod(parent, mode); err != nil {
+			t.Fatal(err)
+		}
+		if path := searchPath(); slices.Contains(path, localPrograms) != isSafe {
+			t.Errorf("with mode %v, got %q", mode, path)
+		}
+	}
+}
+
 func TestPathHasTheFoldersOfALogin(t *testing.T) {
 	linux, mac, shared, etc := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	variables, paths := loginVariables, macPathFiles
