@@ -58,4 +58,9 @@ func TestInviteAtInstall(t *testing.T) {
 	h.Run("sed -i /^PACE_JOIN/d "+settings, "chmod 644 "+settings, "systemctl restart pace-node")
 	h.Run(invite+" pacectl join", "cat "+trusted).Contains(key)
 	h.Try(doctor).Omits(badSettings)
+
+	// A value that is no invite exposes nothing.
+	h.Run("echo 'join: none' >>"+options, "systemctl restart pace-node")
+	h.Try(doctor).Omits(badSettings)
+	h.Run("pacectl node --json").Omits("invite-exposed")
 }
