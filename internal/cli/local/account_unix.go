@@ -26,6 +26,12 @@ func ownsPathOrAncestor(uid int, path string) bool {
 	return parent != path && ownsPathOrAncestor(uid, parent)
 }
 
+// othersCanChange reports whether any account but root may be able to change or replace a file.
+func othersCanChange(path string) bool {
+	abs, err := filepath.Abs(path)
+	return err != nil || host.CheckProgram(abs) != nil
+}
+
 // runAs runs f with the rights of another account, in all threads, and then returns to root's rights.
 // Only the effective user changes. The real user stays root, so the other account cannot attach a debugger to f.
 // f must not start a program, because that program would inherit the real user, and could become root again.

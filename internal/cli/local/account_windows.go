@@ -7,3 +7,5 @@ import "errors"
 func ownsPathOrAncestor(int, string) bool { return false }
 
 func runAs(int, int, func() error) error { return errors.ErrUnsupported }
+
+func othersCanChange(string) bool { return false }
