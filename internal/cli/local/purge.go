@@ -39,7 +39,7 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 	if err != nil {
 		return p, withSudoHint(err)
 	}
-	dir, err := m.serviceStateDir()
+	dir, err := m.serviceStateDir(os.ReadFile)
 	if err != nil {
 		return p, err
 	}
@@ -86,7 +86,7 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 
 // serviceStateDir returns the state directory that the service's settings name, or else the default one.
 // It ignores the other stored settings, so that an invalid one does not prevent a purge.
-func (m *Machine) serviceStateDir() (string, error) {
+func (m *Machine) serviceStateDir(readConfig func(string) ([]byte, error)) (string, error) {
 	onlyStateDir := func() (map[string]host.Setting, error) {
 		stored, err := m.host.StoredSettings()
 		if stored["PACE_STATE_DIR"].Value != "" {
@@ -95,7 +95,7 @@ func (m *Machine) serviceStateDir() (string, error) {
 		return map[string]host.Setting{"PACE_CONFIG": stored["PACE_CONFIG"]}, err
 	}
 
-	cfg, _, err := config.Parse(nil, nil, onlyStateDir, os.ReadFile)
+	cfg, _, err := config.Parse(nil, nil, onlyStateDir, readConfig)
 	switch {
 	case err != nil:
 		return "", host.WithFix(nil, "cannot tell where the state directory is: "+err.Error(),
