@@ -193,7 +193,7 @@ func TestUnitTests(t *testing.T) {
 			"TestReplacementBeforeTheFirstCheckIsNoticed",
 		},
 		"executor.test.exe": {"TestWindowsPlacesAndRevertsFiles"},
-		"windows.test.exe":  {"TestNextStartLogsACrash"},
+		"windows.test.exe":  {"TestNextStartLogsACrash", "TestServiceThatDoesNotStartAtABootIsDisabled"},
 	} {
 		w.Copy(kit.Prepared(t, "wine/"+program), `C:\`+program)
 		for _, test := range tests {
