@@ -125,6 +125,17 @@ func TestLimitBindsAKeyThatTheMachineWasGivenDirectly(t *testing.T) {
 	})
 }
 
+func TestKeyThatIsTrustedAgainKeepsItsLimit(t *testing.T) {
+	withLabels(t, func(t *testing.T, m labeled) {
+		ci := stagingKey(t)
+		m.follows(adds(t, nil, m.key, m.key, ci))
+
+		check(t, m.home.Distrust(t.Context(), ci.Public.Fingerprint()))
+		check(t, m.home.Trust(t.Context(), signed.Key{PublicKey: ci.Public.PublicKey}))
+		m.refuses("a bundle", m.pushBy(ci, 10, "ci"), trust.ErrNotSelected)
+	})
+}
+
 func TestPushOfALimitedKeyOutdatesEarlierPushes(t *testing.T) {
 	withLimitedKey(t, func(t *testing.T, m labeled, ci key, chain signed.Chain) {
 		m.applies(m.pushBy(m.key, 500, "alice"))

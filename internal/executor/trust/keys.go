@@ -47,6 +47,7 @@ func (h Home) Keys() ([]signed.Key, error) {
 
 // Trust lets key sign bundles for this machine, and starts the root unit's socket, if any. It is safe to repeat.
 // It refuses a key that the fleet has removed, or that this machine already trusts with a limit.
+// A key that the signer list limits gets that limit.
 // The error wraps fs.ErrPermission if this account may not change the keys.
 func (h Home) Trust(ctx context.Context, key signed.Key) error {
 	if err := h.makeKeysFolder(); err != nil {
@@ -74,10 +75,17 @@ func (h Home) addKey(key signed.Key) error {
 	if err != nil {
 		return err
 	}
+	following, err := h.Following()
+	if err != nil {
+		return err
+	}
 
 	if only := signed.LimitOf(keys, key.Fingerprint()); len(only) > 0 {
 		return fmt.Errorf("%s signs only for %s, and a key's limit never changes; use another key",
 			key.Fingerprint(), only)
+	}
+	if only, isLimited := following.Limits[key.Fingerprint()]; isLimited {
+		key.Only = only
 	}
 	if signed.IndexKey(keys, key.Fingerprint()) < 0 {
 		keys = append(keys, key)
