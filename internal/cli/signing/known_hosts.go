@@ -28,7 +28,12 @@ func KnownFleet(s *session.Session) (*session.Fleet, error) {
 
 // CheckViaHost checks the --via host's claim to be in the fleet with the id claimed.
 // If it accepts a new host's claim to be in a new fleet, it saves the claim on the workstation.
+// This machine's own node must only keep to the claim that has chosen the saved key.
 func CheckViaHost(s *session.Session, claimed string) error {
+	if s.KeyFleetID != "" && claimed != s.KeyFleetID {
+		return ui.Refusal("other-fleet", "It may be hacked. To see its fleet, run: pacectl node",
+			"this machine was in fleet %s, and now claims to be in fleet %s", s.KeyFleetID, display.Word(claimed))
+	}
 	if s.Via.Host == "" {
 		return nil
 	}
