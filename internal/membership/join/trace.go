@@ -41,7 +41,7 @@ func (t *trace) event(event discovery.Event) {
 	case discovery.EventProofSent:
 		t.log("answered a challenge", peer, "from", peer.String())
 	case discovery.EventForeignProven, discovery.EventPeerProven:
-		t.log("verified a proof", peer, "from", peer.String(), "key", event.Key.String())
+		t.log("verified a proof", peer, "from", peer.String()) // Only a warning names a key, once a minute.
 	}
 }
 

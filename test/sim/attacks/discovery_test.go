@@ -240,7 +240,8 @@ func TestDebugLogOfDiscoveryIsBoundedAndRepeatsNoClaim(t *testing.T) {
 
 		// Control: a proof and the decision about it are logged, despite the flood.
 		x.prove(a, claim, x.key)
-		s.Equal(len(s.Log.Lines("level=DEBUG", x.key.Public().String())), 1)
+		s.Equal(len(s.Log.Lines("level=DEBUG", "proof")), 1)
+		s.Equal(s.Log.Lines("level=DEBUG", x.key.Public().String()), []string{})
 		s.Equal(len(s.Log.Lines("level=DEBUG", "fleet="+claim.FleetID)), 1)
 	})
 }
