@@ -30,6 +30,8 @@ type Fleet struct {
 	Serial int64 `json:"serial,omitempty"`
 	// Key is the path of the signing key, and the default for --key.
 	Key string `json:"key,omitempty"`
+	// Own says that the operator has saved Key for the fleet of this machine's own node.
+	Own bool `json:"own,omitempty"`
 	// Signers is every signed version of the signer list, so that versions that the fleet has lost can be restored.
 	Signers []string `json:"signers,omitempty"`
 	// SelectorSerials has a serial for each secret, by name. The serial belongs to the last selector (which machines
@@ -67,12 +69,12 @@ func (s *State) HostsOf(fleetID string) (hosts []string) {
 	return hosts
 }
 
-// KeysWithoutHost returns the signing keys of the fleets that have no known host, by fleet id.
-// Only these are for this machine's own node. That node may be hacked too, and claim to be in a host's fleet.
-func (s *State) KeysWithoutHost() map[string]string {
+// OwnKeys returns the signing keys that were saved for this machine's own node, by fleet id.
+// That node may be hacked, and claim to be in another fleet. So a fleet with a known host never counts.
+func (s *State) OwnKeys() map[string]string {
 	keys := map[string]string{}
 	for id, known := range s.Fleets {
-		if known.Key != "" && len(s.HostsOf(id)) == 0 {
+		if known.Own && len(s.HostsOf(id)) == 0 {
 			keys[id] = known.Key
 		}
 	}
