@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -161,6 +162,32 @@ func TestAMachineAppliesItsOwnSignerListBeforeAnOfferedOne(t *testing.T) {
 
 		x.show(x.thief, x.thief.Confirmation(x.bob, time.Now().Unix())) // control
 		s.Within(searchTime, x.honest.Follows(x.thief))
+	})
+}
+
+// The learner has saved a confirmation, and has not reached its voter yet. The signer may have been removed since.
+func TestASavedConfirmationWaitsWhileTheKeysAreUnreadable(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow("")
+		x := newShops(s)
+		birch, learner := x.addLearner(x.voter), x.addLearner(x.voter)
+		takeOver(s, birch, x.voter)
+
+		keysFile := learner.Path(terms.TrustedKeysFile)
+		keys, err := os.ReadFile(keysFile)
+		s.Must(err)
+		s.Must(os.WriteFile(keysFile, []byte("half of a key"), 0o600))
+		s.Must(learner.API().Manager.SaveSuccession(func(saved *statedir.Succession) error {
+			saved.Confirmation = birch.Confirmation(x.ops, time.Now().Unix())
+			saved.VoterToFollow = &statedir.VoterToFollow{
+				Key: birch.Key(), Confirmed: true, Endpoints: []string{birch.Endpoint()},
+			}
+			return nil
+		}))
+		s.During(time.Minute, sim.Not(learner.Follows(birch)))
+
+		s.Must(os.WriteFile(keysFile, keys, 0o600)) // control
+		s.Within(searchTime, learner.Follows(birch))
 	})
 }
 
