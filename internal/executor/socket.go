@@ -201,6 +201,7 @@ func serve(ctx context.Context, listener *net.UnixListener, home trust.Home, o O
 			return err
 		case len(openCalls) == 0 && a.runs.IsIdle():
 			// No call has come for a while. Exit, unless an attempt is running or its state is not on disk yet.
+			// If the state could not be loaded, no attempt runs.
 			if s, _ := a.store.current(); !s.Status.Phase.Running() && !a.store.hasUnsaved() {
 				return nil
 			}

@@ -64,7 +64,7 @@ func (status *Status) adopt(rec statedir.Record, own formation.Own) {
 	// The confirmation is the document that an operator has signed with "pacectl recover --confirm".
 	// Parse it only if it has changed. Compare first, because copying Succession replaces status.Confirmation.
 	if rec.Confirmation != status.Confirmation {
-		confirmation, _ := signed.ReadConfirmation(rec.Confirmation)
+		confirmation, _ := signed.ReadConfirmation(rec.Confirmation) // A missing or damaged one confirms no key.
 		status.confirmedKey = confirmation.Key
 	}
 

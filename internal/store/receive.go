@@ -51,7 +51,7 @@ func (s *Store) Receive(b fleet.Bundle, encoded []byte) error {
 	}
 	piece := signed.PieceOf(data)
 
-	root, _ := Root(b)
+	root, _ := Root(b) // After an error, no piece equals root.
 	h, _ := s.holdingOf(b)
 	if !h.isUploading() || (piece != root && !slices.Contains(h.asked, piece)) {
 		return ErrInterrupted

@@ -143,7 +143,7 @@ func (s *Private) Put(data []byte) error {
 	defer s.mu.Unlock()
 
 	// A full store has MaxNeeded committed files. Leave room for as many that wait for their commit.
-	if entries, _ := os.ReadDir(s.cfg.Dir); len(entries) >= 2*s.cfg.MaxNeeded {
+	if entries, _ := os.ReadDir(s.cfg.Dir); len(entries) >= 2*s.cfg.MaxNeeded { // The folder may not exist yet.
 		return errors.New("too many values wait for their commit; try again in a minute")
 	}
 

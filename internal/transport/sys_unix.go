@@ -43,7 +43,7 @@ func WatchLinks(ctx context.Context, changed func()) error {
 // searchDomains returns this machine's DNS search domains, in the resolver's order. LookupSRV appends one to its query.
 // This works on macOS too, which writes the suffixes of its primary resolver to resolv.conf.
 func searchDomains() []string {
-	text, _ := os.ReadFile("/etc/resolv.conf")
+	text, _ := os.ReadFile("/etc/resolv.conf") // Both sources are optional.
 	host, _ := os.Hostname()
 	return parseResolvConf(string(text), host)
 }

@@ -164,7 +164,7 @@ func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, report *
 // updateFirewall runs the firewall's tool with an action, such as "--add", for the program that the plist names.
 // A failure only adds a note to the report.
 func (l launchd) updateFirewall(ctx context.Context, name, action string, report *host.Report) {
-	text, _ := os.ReadFile(l.plist(name))
+	text, _ := os.ReadFile(l.plist(name)) // Without a plist, use the package's program.
 	program := packagedProgram
 	if match := plistProgram.FindSubmatch(text); match != nil {
 		program = html.UnescapeString(string(match[1]))

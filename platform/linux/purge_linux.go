@@ -54,7 +54,7 @@ func (s systemd) Purge(ctx context.Context, name string, report *host.Report) er
 	// These folders stay only if they hold an administrator's files, or the package's.
 	for _, dir := range []string{s.root + configDir, s.path(unit(name) + ".d"), s.path(trust.ServiceUnit + ".d")} {
 		_ = os.Remove(dir)
-		entries, _ := os.ReadDir(dir)
+		entries, _ := os.ReadDir(dir) // It is usually gone by now.
 		for _, entry := range entries {
 			if path := filepath.Join(dir, entry.Name()); path != s.root+optionsFile {
 				report.Notef("%s stays, because pace-node did not write it", path)

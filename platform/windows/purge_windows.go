@@ -25,7 +25,7 @@ func (manager) Package() host.Package {
 		if err != nil {
 			continue
 		}
-		name, _, _ := product.GetStringValue("DisplayName")
+		name, _, _ := product.GetStringValue("DisplayName") // Some products have no name.
 		product.Close()
 		if name == "pace-node" {
 			command := `msiexec /x "` + code + `"`

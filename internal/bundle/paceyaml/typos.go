@@ -46,7 +46,7 @@ func (l List) Typos() (typos []Typo) {
 // namesIn returns the sorted names of an object, which may be nil. It leaves out those that are too long for a typo.
 func namesIn(values json.RawMessage) []string {
 	var fields map[string]json.RawMessage
-	_ = json.Unmarshal(values, &fields)
+	_ = json.Unmarshal(values, &fields) // Other values have no names.
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(fields)), func(name string) bool { return len(name) > 80 })
 }
 

@@ -110,7 +110,7 @@ func (f *openedFolder) enter(name string) error {
 	if f.git.modes[name] != gitSubmodule {
 		return nil
 	}
-	if files, _ := os.ReadDir(folder); len(files) == 0 {
+	if files, _ := os.ReadDir(folder); len(files) == 0 { // An unreadable submodule is refused too.
 		return errors.New("this submodule is empty; to fill it, run: git submodule update --init")
 	}
 	return nil

@@ -54,6 +54,7 @@ func (m *Machine) CheckPinBeforeStart() error {
 		return nil
 	}
 
+	// An unreadable record counts as no member, so the start is refused.
 	if record, _, _ := m.readKey(); record.Established {
 		return nil
 	}

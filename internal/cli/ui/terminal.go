@@ -22,7 +22,7 @@ func ThisTerminal() Terminal {
 		return Terminal{OnScreen: isTerminal(os.Stdout)}
 	}
 
-	width, _, _ := term.GetSize(int(os.Stdout.Fd()))
+	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if it is unknown
 	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 	if colour {
 		colour = enableANSI(os.Stdout)

@@ -49,7 +49,7 @@ func (l Log) path(s segment) string {
 
 // segments returns the log's segments in order.
 func (l Log) segments() (all []segment) {
-	entries, _ := os.ReadDir(l.dir)
+	entries, _ := os.ReadDir(l.dir) // An unreadable log shows as empty.
 	for _, entry := range entries {
 		var s segment
 		if _, err := fmt.Sscanf(entry.Name(), segmentFormat, &s.start.Section, &s.start.Offset, &s.step); err != nil {
@@ -127,6 +127,7 @@ func keepsOnlyLatest(s messages.Step) bool {
 
 func (w *SectionWriter) openFile() {
 	_ = os.MkdirAll(w.log.dir, 0o700)
+	// A log that cannot be written must not fail the script.
 	w.file, _ = os.OpenFile(w.log.path(w.current), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 

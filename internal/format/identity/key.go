@@ -69,7 +69,7 @@ var (
 )
 
 func fromHex(s string) PublicKey {
-	b, _ := hex.DecodeString(s)
+	b, _ := hex.DecodeString(s) // s is a constant.
 	return PublicKey(b)
 }
 

@@ -92,7 +92,7 @@ func WriteBackup(path string, check func(path string) error, passphrase []byte, 
 
 	// A backup that was killed has left its temporary file, which may be large.
 	dir, prefix := filepath.Dir(path), "."+filepath.Base(path)+durable.TempMark
-	entries, _ := os.ReadDir(dir)
+	entries, _ := os.ReadDir(dir) // After an error, that file only takes space.
 	for _, entry := range entries {
 		if strings.HasPrefix(entry.Name(), prefix) {
 			os.Remove(filepath.Join(dir, entry.Name()))

@@ -69,6 +69,6 @@ func Examine(path string) Health {
 	}
 
 	health.Established = record.Established
-	health.DiskSpace, _ = durable.SpaceOf(path)
+	health.DiskSpace, _ = durable.SpaceOf(path) // Its Size is 0 if it is unknown.
 	return health
 }

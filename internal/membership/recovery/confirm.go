@@ -309,7 +309,7 @@ func (s *Service) save(c confirmation, signers, hints []string, allow func(saved
 		if status := s.manager.Status(); !status.InFleet() || status.FleetID != c.Fleet {
 			return refusedError{errors.New("the confirmation is for another fleet")}
 		}
-		saved, _ := signed.ReadConfirmation(record.Confirmation)
+		saved, _ := signed.ReadConfirmation(record.Confirmation) // It is zero if none is saved.
 		if err := allow(saved); err != nil {
 			return refusedError{err}
 		}

@@ -54,7 +54,7 @@ func (a *Agent) inventory() wire.Inventory {
 // addresses returns this machine's addresses, except loopback and link-local ones.
 func addresses() []string {
 	out := []string{}
-	all, _ := net.InterfaceAddrs()
+	all, _ := net.InterfaceAddrs() // After an error, the helper sees no addresses.
 	for _, address := range all {
 		network, ok := address.(*net.IPNet)
 		if !ok {

@@ -128,7 +128,7 @@ func (s store) requestKey() (*ecdsa.PrivateKey, error) {
 	s.dropRequestKey() // A key that already has its certificate must not serve a new request.
 
 	if block, _ := pem.Decode([]byte(s.readKey(requestKeyFile))); block != nil {
-		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
+		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes) // A damaged key is replaced.
 		if key, ok := parsed.(*ecdsa.PrivateKey); ok {
 			return key, nil
 		}

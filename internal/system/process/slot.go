@@ -56,7 +56,7 @@ func (s Slot) path(file string) string { return filepath.Join(s.Dir, file) }
 // Pending returns the name of a program that still runs, or whose result nobody has collected.
 // If there is no such program, it returns "".
 func (s Slot) Pending() string {
-	data, _ := os.ReadFile(s.path(nameFile))
+	data, _ := os.ReadFile(s.path(nameFile)) // It is missing if no program has started.
 	boot, name, _ := strings.Cut(string(data), "\n")
 	running := s.busy() // Ask this first, because the supervisor writes the status before it exits.
 	_, finished := s.readNumber(statusFile)

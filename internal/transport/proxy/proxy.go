@@ -54,7 +54,7 @@ func Parse(text string) (Proxy, error) {
 		return Proxy{}, errors.New("expected a user before the password")
 	}
 	p.user = user
-	p.password, _ = url.PathUnescape(password)
+	p.password, _ = url.PathUnescape(password) // The whole login was validated above.
 	return p, nil
 }
 
