@@ -160,8 +160,7 @@ func (status *Status) SameRecovery(hello wire.Hello) bool {
 // KnowsFleetSecret reports whether the peer has proved in its Hello that it knows the secret of this machine's fleet.
 // Every member does, and so does every former member. That alone gives a machine no rights.
 func (m *Manager) KnowsFleetSecret(s *transport.Session) bool {
-	hello, _, _ := s.Hello()
-	return m.Status().Proves(s.Peer(), hello.Proof)
+	return m.Status().Proves(s.Peer(), s.Hello().Proof)
 }
 
 // Proof shows that this machine knows its fleet's secret. It depends on this machine's key, so no other can reuse it.

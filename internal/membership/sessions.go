@@ -161,7 +161,7 @@ func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.
 // checkHello returns an error unless the session's last Hello named this fleet and recovery epoch.
 func (m *Manager) checkHello(session *transport.Session) error {
 	status := m.Status()
-	hello, _, _ := session.Hello()
+	hello := session.Hello()
 	switch {
 	case hello.FleetID != status.FleetID:
 		return ErrOtherFleet

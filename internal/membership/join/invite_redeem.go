@@ -210,7 +210,7 @@ func (f *Finder) probeForCopy(ctx context.Context, session *transport.Session) b
 	if err := f.manager.Hello(ctx, session); err != nil {
 		return false
 	}
-	other, _, _ := session.Hello()
+	other := session.Hello()
 	return other.Instance != f.manager.OwnHello(session.Peer()).Instance
 }
 

@@ -142,7 +142,7 @@ func (s *Service) Greeted(session *transport.Session) {
 // offersAnother reports whether the peer has a confirmation that is not this machine's. It may be an older one.
 // Only machines that know the fleet's secret count, so a stolen signing key is of no use without a member's disk.
 func (s *Service) offersAnother(session *transport.Session) bool {
-	hello, _, _ := session.Hello()
+	hello := session.Hello()
 	if hello.Confirmation == "" || hello.Confirmation == s.manager.Status().ConfirmationDigest() {
 		return false
 	}
@@ -156,7 +156,7 @@ func (s *Service) offersAnother(session *transport.Session) bool {
 // The caller must save the peer's address, because the fleet's state lacks it, and a non-member's session soon ends.
 func (s *Service) isFormerVoter(session *transport.Session) bool {
 	status := s.manager.Status()
-	hello, _, _ := session.Hello()
+	hello := session.Hello()
 	if !status.Leads() || !hello.Votes || status.SameRecovery(hello) {
 		return false
 	}
@@ -184,7 +184,7 @@ func (s *Service) fetchOffers(ctx context.Context) {
 // It retries after a transient failure, such as a full disk, because a session may never carry another Hello.
 func (s *Service) handleOffers(ctx context.Context, session *transport.Session, again async.Signal) {
 	for {
-		if hello, _, _ := session.Hello(); s.isFormerVoter(session) {
+		if hello := session.Hello(); s.isFormerVoter(session) {
 			s.manager.AddFormerAddresses([]string{hello.Endpoints.Fleet})
 		}
 
@@ -394,7 +394,7 @@ func (s *Service) showChanges(ctx context.Context) {
 		shown = status.Confirmation
 
 		async.Parallel(s.sessionsWithFleetSecret(), parallelCalls, func(_ int, session *transport.Session) {
-			if hello, _, _ := session.Hello(); hello.Confirmation != status.ConfirmationDigest() {
+			if session.Hello().Confirmation != status.ConfirmationDigest() {
 				_ = s.manager.Hello(ctx, session) // If the session is dead, the next one starts with a Hello.
 			}
 		})
@@ -405,8 +405,7 @@ func (s *Service) showChanges(ctx context.Context) {
 // A new member's last Hello may be from before its approval, and then has no proof.
 func (s *Service) sessionsWithFleetSecret() []*transport.Session {
 	return slices.DeleteFunc(s.manager.Hub.Sessions(), func(session *transport.Session) bool {
-		_, _, greeted := session.Hello()
-		isMember := greeted && s.manager.IsMember(session.Peer())
+		isMember := session.HasHello() && s.manager.IsMember(session.Peer())
 		return !isMember && !s.manager.KnowsFleetSecret(session)
 	})
 }

@@ -102,7 +102,7 @@ func (b *Backend) Knows(key identity.PublicKey) bool {
 // helloOf returns the message with which the peer introduced itself on its session. It is zero if there was none.
 func helloOf(peer server.Peer) (hello wire.Hello) {
 	if s := peer.Session; s != nil {
-		hello, _, _ = s.Hello()
+		hello = s.Hello()
 	}
 	return hello
 }
