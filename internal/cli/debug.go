@@ -105,7 +105,7 @@ func reportNeedsRoot(s *session.Session) bool { return s.Host.Unprivileged() && 
 
 func localReport(s *session.Session) (doctor.Report, error) {
 	if reportNeedsRoot(s) {
-		return doctor.Report{}, host.WithFix(nil, "only an administrator can read the node's state and log",
+		return doctor.Report{}, host.NewError("only an administrator can read the node's state and log",
 			"As an administrator, run: "+suggest.Command("sudo pacectl debug"))
 	}
 	settings := config.Describe(s.NodeFlags, os.LookupEnv, s.Host.StoredSettings, os.ReadFile)

@@ -94,7 +94,7 @@ const noAddressFilter = "the macOS application firewall cannot filter by address
 
 func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Report) error {
 	if len(r.Allow) > 0 {
-		return host.WithFix(nil, "--firewall-allow is refused: "+noAddressFilter,
+		return host.NewError("--firewall-allow is refused: "+noAddressFilter,
 			"Leave it out. To limit the networks, write rules for pf.")
 	}
 	// The package's plist runs the packaged program, so r.Program matters only without that plist.
@@ -109,7 +109,7 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Re
 		return os.Mkdir(l.root+stateDir, 0o700)
 	}
 	if !info.IsDir() {
-		return host.WithFix(nil, stateDir+" is not a real folder", "Replace it with a folder, then try again.")
+		return host.NewError(stateDir+" is not a real folder", "Replace it with a folder, then try again.")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (s systemd) CheckFile(path string) error {
 	for name := target; name != "/"; name = filepath.Dir(name) {
 		if isOnlyForRoot(name) {
 			quoted := display.Argument(name)
-			return host.WithFix(nil, "the service runs as the account "+accountName+", but only root may use "+name,
+			return host.NewError("the service runs as the account "+accountName+", but only root may use "+name,
 				"If that account does not exist yet, first install without this file. "+
 					"Then give the account access: "+
 					"sudo chgrp "+accountName+" "+quoted+" && sudo chmod g+rX "+quoted)

@@ -65,7 +65,7 @@ func (initScript) Query(_ context.Context, name string) host.State {
 
 func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Report) error {
 	if host.ShellQuote(r.Program) != r.Program { // it needs quotes
-		return host.WithFix(nil, "an init script cannot run a path with spaces or special characters", moveProgram)
+		return host.NewError("an init script cannot run a path with spaces or special characters", moveProgram)
 	}
 	if err := host.CheckProgram(r.Program); err != nil {
 		return host.WithFix(err, err.Error(), moveProgram)
@@ -73,7 +73,7 @@ func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Report
 
 	// The library cannot update a script, so refuse if the existing script runs another program.
 	if path := scriptPath(r.Name); host.Exists(path) && !host.FileContains(path, r.Program) {
-		return host.WithFix(nil, path+" runs another copy of pace-node", "First run: pace-node --uninstall-service")
+		return host.NewError(path+" runs another copy of pace-node", "First run: pace-node --uninstall-service")
 	}
 	return nil
 }

@@ -67,14 +67,14 @@ func (m manager) Prepare(ctx context.Context, r host.Registration, report *host.
 func (m manager) checkMayReplace(ctx context.Context, program string) error {
 	useInstalled := "To change a setting, run this command with " + display.Argument(program) + ". "
 	if m.Package() != (host.Package{}) {
-		return host.WithFix(nil, "the msi has installed "+program+", so this copy does not replace it",
+		return host.NewError("the msi has installed "+program+", so this copy does not replace it",
 			useInstalled+"To change the version, install that version's msi.")
 	}
 
 	line, _ := host.Run(ctx, program, "--version") // A missing or broken program has no version, and is replaced.
 	installed, _, _ := strings.Cut(strings.TrimPrefix(line, "pace-node "), " ")
 	if isNewer(installed, version.Version) {
-		return host.WithFix(nil, "version "+installed+" is installed, which is newer than this copy, "+version.Version,
+		return host.NewError("version "+installed+" is installed, which is newer than this copy, "+version.Version,
 			useInstalled+"To downgrade, rename that file, and run this command again.")
 	}
 	return nil

@@ -91,7 +91,7 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 			}
 		}
 		if _, err := os.Lstat(path); err == nil && backup.Incomplete {
-			return host.WithFix(nil,
+			return host.NewError(
 				"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
 				"Make the backup on the leader, or use another name.")
 		}
@@ -106,7 +106,7 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 	const keepSafe = "The file contains the fleet's secrets. Store it apart from the voters, and from its passphrase."
 	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
 	if backup.Incomplete {
-		return api.Done{}, host.WithFix(nil, "the backup is incomplete. "+message,
+		return api.Done{}, host.NewError("the backup is incomplete. "+message,
 			"Keep your earlier backup, and make another one on the leader.")
 	}
 	return api.Done{Revision: view.Revision(), Text: message}, nil
@@ -143,7 +143,7 @@ func readEarlier(ctx context.Context, path string, passphrase []byte) (*position
 		view, err = checkBackup(backup)
 	}
 	if err != nil {
-		return nil, cmp.Or(interrupted(ctx), host.WithFix(nil,
+		return nil, cmp.Or(interrupted(ctx), host.NewError(
 			quotePath(path)+" was not replaced, because it may be another fleet's backup: "+api.FailureOf(err).Reason,
 			"Check the passphrase, or use another name."))
 	}
@@ -236,7 +236,7 @@ func (m *Machine) BeginBackup(running api.BackupState) (*statedir.Backup, error)
 	}
 	view := state.View()
 	if view.FleetID() != record.FleetID || !view.IsMember(record.NodeID, key.Public()) {
-		return nil, host.WithFix(nil, "the running node does not use the state directory "+m.Config.StateDir,
+		return nil, host.NewError("the running node does not use the state directory "+m.Config.StateDir,
 			"Use the same --state-dir as the node.")
 	}
 
@@ -309,7 +309,7 @@ func firstLine(r io.Reader) ([]byte, error) {
 
 	// Windows PowerShell writes UTF-16, and Notepad may add a byte order mark.
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return nil, host.WithFix(nil, "the passphrase file is encoded as UTF-16", "Save it as UTF-8.")
+		return nil, host.NewError("the passphrase file is encoded as UTF-16", "Save it as UTF-8.")
 	}
 	line = bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("\ufeff")), []byte("\r"))
 	return line, statedir.CheckPassphrase(line)
@@ -317,7 +317,7 @@ func firstLine(r io.Reader) ([]byte, error) {
 
 func typedPassphrase() ([]byte, error) {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		return nil, host.WithFix(nil, "there is no terminal to ask for the passphrase",
+		return nil, host.NewError("there is no terminal to ask for the passphrase",
 			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin.")
 	}
 

@@ -44,7 +44,7 @@ func checkEncoding(program string) error {
 		return err
 	}
 	if !bytes.Equal(script, scripts.MarkAsUTF8(script)) {
-		return host.WithFix(nil, "Windows PowerShell would misread the letters in "+program+" that are not ASCII",
+		return host.NewError("Windows PowerShell would misread the letters in "+program+" that are not ASCII",
 			`Save the file as "UTF-8 with BOM", then run this command again.`)
 	}
 	return nil

@@ -98,12 +98,12 @@ func (m *Machine) serviceStateDir(readConfig func(string) ([]byte, error)) (stri
 	cfg, _, err := config.Parse(nil, nil, onlyStateDir, readConfig)
 	switch {
 	case err != nil:
-		return "", host.WithFix(nil, "cannot tell where the state directory is: "+err.Error(),
+		return "", host.NewError("cannot tell where the state directory is: "+err.Error(),
 			"Fix or delete those settings, and run this command again.")
 	case cfg.StateDir == "":
 		return m.host.StateDir(), nil
 	case !filepath.IsAbs(cfg.StateDir):
-		return "", host.WithFix(nil, "the state directory "+quotePath(cfg.StateDir)+" is not an absolute path",
+		return "", host.NewError("the state directory "+quotePath(cfg.StateDir)+" is not an absolute path",
 			"Write its full path in the service's settings, and run this command again.")
 	}
 	return filepath.Clean(cfg.StateDir), nil

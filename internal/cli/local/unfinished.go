@@ -36,7 +36,7 @@ func (m *Machine) checkPinIsKept(service host.State) error {
 	if m.hasPin() || m.hasInvite() {
 		return nil
 	}
-	return host.WithFix(nil, "the package's failed install had a pin or an invite, and this command has neither",
+	return host.NewError("the package's failed install had a pin or an invite, and this command has neither",
 		"Nothing was changed, because this machine could join any fleet. "+service.Unfinished.Advice())
 }
 
@@ -58,7 +58,7 @@ func (m *Machine) CheckPinBeforeStart() error {
 	if record, _, _ := m.readKey(); record.Established {
 		return nil
 	}
-	return host.WithFix(nil, "cannot start without the pin or the invite of the package's failed install, "+
+	return host.NewError("cannot start without the pin or the invite of the package's failed install, "+
 		"because this machine could join any fleet", install.Advice())
 }
 

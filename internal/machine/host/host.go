@@ -97,7 +97,12 @@ func Watch(ctx context.Context, h Host, alive func(context.Context) error, faile
 	}
 }
 
-// WithFix returns an error that says what failed and how to fix it. cause may be nil.
+// NewError returns an error that says what failed and how to fix it.
+func NewError(what, fix string) error {
+	return &fixableError{what: what, fix: fix}
+}
+
+// WithFix is like NewError, but the error also wraps its cause.
 func WithFix(cause error, what, fix string) error {
 	return &fixableError{cause: cause, what: what, fix: fix}
 }
