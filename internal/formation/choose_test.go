@@ -1,6 +1,7 @@
 package formation
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -149,7 +150,7 @@ func TestDNSFailureKeepsEarlierSeeds(t *testing.T) {
 	d := newDriver(t, Config{SRV: true}, pending(6, self))
 	d.step(Event{Kind: EvSRV, Endpoints: []string{endpoint(6)}}).expect("dns, fetch m6")
 	for range 3 {
-		d.wait(time.Minute).step(Event{Kind: EvSRV, Err: "timeout"}).expect("dns, fetch m6")
+		d.wait(time.Minute).step(Event{Kind: EvSRV, Err: errors.New("timeout")}).expect("dns, fetch m6")
 	}
 	equal(t, "logged", d.logged[LogSRVFailed], 1)
 }

@@ -47,7 +47,7 @@ type Event struct {
 	Fleet     Fleet
 	Endpoint  string
 	Endpoints []string
-	Err       string
+	Err       error
 	Request   uint64 // the number from ActRequest; 0 means the current request
 	FleetID   string
 	Outcome   wire.JoinState
@@ -106,7 +106,7 @@ type Action struct {
 	Why        Why
 	PinKey     identity.PublicKey // the key that is missing from the pin
 	Message    Message
-	Err        string
+	Err        error
 }
 
 // Message is a log message.

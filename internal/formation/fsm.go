@@ -201,7 +201,7 @@ func (m *FSM) startOver() {
 
 func (m *FSM) emit(a Action) { m.out = append(m.out, a) }
 
-func (m *FSM) log(message Message, endpoint string, origin Origin, err string) {
+func (m *FSM) log(message Message, endpoint string, origin Origin, err error) {
 	m.emit(Action{Kind: ActLog, Message: message, Endpoint: endpoint, Origin: origin, Err: err})
 }
 

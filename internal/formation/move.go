@@ -190,7 +190,7 @@ func (m *FSM) mayJoinNow(f *VisibleFleet) bool {
 }
 
 // failMove plans a retry. Only the caller's triggers are queued, because the FSM repeats its own decisions.
-func (m *FSM) failMove(err string) {
+func (m *FSM) failMove(err error) {
 	if m.moves.running == nil {
 		return
 	}

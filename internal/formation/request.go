@@ -114,7 +114,7 @@ func (m *FSM) cancelUnpinned(target *Target) {
 	} else {
 		m.refuseByPin(target.fleet(), WhyPinnedFleet, identity.PublicKey{})
 	}
-	m.log(LogTargetRefused, target.Endpoint, target.Origin, "")
+	m.log(LogTargetRefused, target.Endpoint, target.Origin, nil)
 	m.move(RequestCancelled, Action{})
 }
 

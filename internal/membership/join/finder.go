@@ -295,7 +295,7 @@ func (f *Finder) finishMove(remembered []string, err error) {
 	f.replacing = nil
 
 	if err != nil {
-		f.step(formation.Event{Kind: formation.EvMoveFailed, Err: err.Error()})
+		f.step(formation.Event{Kind: formation.EvMoveFailed, Err: err})
 		return
 	}
 
@@ -363,7 +363,7 @@ func (f *Finder) fetchSummary(action formation.Action) {
 	event := formation.Event{Kind: formation.EvProven, Endpoint: action.Endpoint, Fleet: found}
 	if err != nil {
 		event.Kind = formation.EvSummaryFailed
-		event.Err = err.Error()
+		event.Err = err
 	}
 	if wrongKey, ok := errors.AsType[*transport.PeerKeyError](err); ok {
 		event.From = wrongKey.Got
@@ -397,7 +397,7 @@ func (f *Finder) lookupSRV() {
 	result := display.Plural(len(endpoints), "seed", "seeds")
 	switch {
 	case err != nil:
-		event.Err = err.Error()
+		event.Err = err
 		result = "DNS did not answer for seeds: " + err.Error()
 	case len(found) == 0:
 		result = "DNS has no such records"
