@@ -38,12 +38,17 @@ func (s *Service) change(ctx context.Context, do func(context.Context, *Term) (s
 // commit commits one command to the fleet's state. Like change, it works only on the leader.
 // text is the sentence for the operator.
 func (s *Service) commit(ctx context.Context, command fleet.Command, text string) (api.Done, error) {
-	_, err := s.manager.Propose(ctx, command)
-	return s.done(text, err)
+	if _, err := s.manager.Propose(ctx, command); err != nil {
+		return api.Done{}, err
+	}
+	return s.done(text, nil)
 }
 
 func (s *Service) done(text string, err error) (api.Done, error) {
-	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.manager.View().Revision()}, err
+	if err != nil {
+		return api.Done{}, err
+	}
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.manager.View().Revision()}, nil
 }
 
 // Set changes a setting of the fleet.
@@ -106,7 +111,10 @@ func (s *Service) RemoveLearners(ctx context.Context, from api.Sender, r api.Mac
 		}
 
 		_, err := t.manager.Propose(ctx, fleet.NewCommand(v.Removal(r.IDs...), from.Key.String(), time.Now().Unix()))
-		return strings.Join(lines, "\n"), err
+		if err != nil {
+			return "", err
+		}
+		return strings.Join(lines, "\n"), nil
 	})
 }
 
@@ -124,7 +132,10 @@ func (s *Service) Withdraw(ctx context.Context, from api.Sender, _ api.None) (ap
 // HandOver makes another voter the leader.
 func (s *Service) HandOver(ctx context.Context, _ api.Sender, r api.MachineRef) (api.Done, error) {
 	return s.change(ctx, func(ctx context.Context, t *Term) (string, error) {
-		return "Leadership was handed over.", t.transfer(ctx, r.ID)
+		if err := t.transfer(ctx, r.ID); err != nil {
+			return "", err
+		}
+		return "Leadership was handed over.", nil
 	})
 }
 
@@ -170,11 +181,15 @@ func (t *Term) changeMember(ctx context.Context, request fleet.MembershipRequest
 	}
 
 	// So far, the voter is only being demoted. The leader removes it in the background, so wait for that.
+	if err := t.awaitRemoval(ctx, r.ID); err != nil {
+		return "", err
+	}
+
 	text := status.NameOf(r.ID) + " is removed, and its key is revoked."
 	if request == fleet.RequestLeave {
 		text = status.NameOf(r.ID) + " has left. Its key is not revoked."
 	}
-	return text + warning, t.awaitRemoval(ctx, r.ID)
+	return text + warning, nil
 }
 
 // carryOut returns a decision's refusal, or commits its command, if it has one.

@@ -62,5 +62,8 @@ func (b *Backend) ConfirmRecovery(ctx context.Context, _ api.Sender, r api.Confi
 
 // done wraps a result's text in an answer, with the current revision of the fleet's state. It passes err through.
 func (b *Backend) done(text string, err error) (api.Done, error) {
-	return api.Done{V: api.DocumentVersion, Text: text, Revision: b.Manager.View().Revision()}, err
+	if err != nil {
+		return api.Done{}, err
+	}
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: b.Manager.View().Revision()}, nil
 }
