@@ -70,7 +70,7 @@ func approveCmd(s *session.Session) *cobra.Command {
 		approvesWithLabels := len(*assign) > 0 && len(waiting) > 0
 		switch {
 		case wasRejected && !*onlyList:
-			return ui.Refusal("rejected",
+			return ui.Refusal(api.CodeRejected,
 				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE",
 				"%s was rejected, so it does not ask to join for an hour; nothing was approved", args[0])
 		case cmd.Flags().Changed("key"):

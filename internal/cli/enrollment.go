@@ -45,7 +45,7 @@ func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinReq
 		return unapproved && selector.RefersTo(args[0], r.ID, r.Name)
 	})
 	if len(named) == 0 {
-		return nil, nil, ui.Refusal("unknown-machine", "To see the join requests, run: pacectl approve --list",
+		return nil, nil, ui.Refusal(api.CodeUnknownMachine, "To see the join requests, run: pacectl approve --list",
 			"there is no join request from %q", args[0])
 	}
 	return all, named, nil

@@ -52,7 +52,7 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start tim
 	}
 	history.Log = slicesx.Filter(logAbout(s, f, m, start), func(e api.AuditEntry) bool {
 		lacksRun := e.Did == fleet.ActionRun && !recorded[e.Run] && e.At > history.DroppedUntil
-		return lacksRun || e.Did == "bundle-lost" || holdEvents[e.Did] != ""
+		return lacksRun || e.Did == fleet.ActionBundleLost || holdEvents[e.Did] != ""
 	})
 	signers := signing.FetchNames(s, f)
 	return s.UI.Print(&history, func(t *ui.Text) {
@@ -66,7 +66,11 @@ func machineHistory(s *session.Session, f *session.Fleet, word string, start tim
 }
 
 // holdEvents has the words for the log's entries about holds.
-var holdEvents = map[string]string{"hold": "held", "local-hold": "held on the machine itself", "release": "released"}
+var holdEvents = map[string]string{
+	fleet.ActionHold:      "held",
+	fleet.ActionLocalHold: "held on the machine itself",
+	fleet.ActionRelease:   "released",
+}
 
 // historyRows merges a machine's own entries with those of the fleet's log, newest first.
 // history.Entries and history.Log must both be sorted newest first.
@@ -96,10 +100,10 @@ func eventRow(m member, event api.AuditEntry, signers signing.Names) []ui.Styled
 		what = "run: see pacectl log"
 		by = signers.Show(event.Signer, signers.AuthorOf(event.Signer))
 		result = ui.Yellow("no record on the machine: lost, or never started")
-	case event.Did == "bundle-lost":
+	case event.Did == fleet.ActionBundleLost:
 		what = "its disk was reset, or returned to a snapshot"
 		result = ui.Yellow("earlier attempts are missing here")
-	case event.Did == "local-hold" && m.Hold == nil: // The log has no entry for the end of a local hold.
+	case event.Did == fleet.ActionLocalHold && m.Hold == nil: // The log has no entry for the end of a local hold.
 		result = ui.Plain("ended")
 	}
 	return []ui.Styled{ui.Plain("-"), ui.Dim(dayAndTime(time.Unix(event.At, 0))), ui.Plain(what), ui.Plain(by), result}
@@ -175,7 +179,7 @@ func changesFor(s *session.Session, f *session.Fleet, m member) (entries []api.A
 		entries = append(entries, api.AuditEntry{At: at, Did: did, Detail: detail, Signer: signer})
 	}
 	for _, push := range f.PushesFor(m) {
-		add("push", session.DescribePush(push), push.Signer, push.At)
+		add(fleet.ActionPush, session.DescribePush(push), push.Signer, push.At)
 	}
 
 	known, err := session.Fetch(s, api.ListSecrets)
@@ -186,7 +190,7 @@ func changesFor(s *session.Session, f *session.Fleet, m member) (entries []api.A
 	for _, secret := range known.Secrets {
 		if session.Selects(secret.To, m) {
 			signedAt := secret.Serial // A serial is a version number, but also roughly the signing time.
-			add("set-secret", secret.Name, secret.Signer, signedAt)
+			add(fleet.ActionSetSecret, secret.Name, secret.Signer, signedAt)
 		}
 	}
 	return entries

@@ -18,52 +18,57 @@ import (
 	"pace-node/internal/util/slicesx"
 )
 
+// The actions that completeLog adds. The audit log does not have them, so the web page never gets them.
+const (
+	actionJoinRequest = "join-request"
+	actionOffline     = "offline"
+)
+
 // logSentences has a sentence for each action in the audit log. {name} stands for the entry's machines, and {detail}
 // for its detail. {signed} names the entry's signer, if it has one. {was} is "was", or "were" for several machines.
 //
-// The web page needs a sentence for each action too, in web/activity.jsx. It never gets "join-request" and "offline",
-// because completeLog adds those.
+// The web page needs a sentence for each action too, in web/activity.jsx.
 var logSentences = map[string]string{
-	"create":                "{name} founded the fleet",
-	"join-request":          "{name} asked to join",
-	"approve":               "{name} {was} approved",
-	"approve-auto":          "{name} {was} auto-approved",
-	"pre-approve":           "{name} {was} approved in advance",
-	"invite":                "Invite {detail} was created",
-	"revoke-invite":         "Invite {detail} was revoked",
-	"use-invite":            "{name} used invite {detail}",
-	"withdraw-pre-approval": "The approval of {name} was withdrawn",
-	"reject":                "{name} {was} rejected",
-	"set-auto-approve":      "Auto-approve was set to {detail}",
-	"remove":                "{name} {was} removed",
-	"leave":                 "{name} left",
-	"offline":               "{name} went offline",
-	"role":                  "{name} changed role: {detail}",
-	"lead":                  "{name} was elected leader",
-	"move":                  "{name} moved to {detail}",
-	"set":                   "{detail} was set",
-	"label":                 "The labels of {name} were changed{signed}: {detail}",
-	"set-secret":            "A secret was set: {detail}{signed}",
-	"remove-secret":         "The secret {detail} was removed",
-	"recover":               "{name} recovered the fleet",
-	"merge-into":            "The fleet began to merge into the fleet {detail}",
-	"signers":               "The signers changed{signed}: {detail}",
-	"push":                  "A push{signed}: {detail}",
-	"stop":                  "A change stopped: {detail}",
-	"resume":                "The change {detail} was resumed",
-	"skip":                  "A stage was skipped: {detail}",
-	"apply-failed":          "{name} failed: {detail}",
-	"repair":                "{name} was repaired",
-	"repair-failed":         "The repair of {name} failed: {detail}",
-	"bundle-lost":           "{name} does not have the bundle that it had applied",
-	"attempts-lost":         "{name} has had attempts that the recovered fleet does not know",
-	"run":                   "A run on {name}{signed}: {detail}",
-	"hold":                  "{name} {was} held: {detail}",
-	"local-hold":            "{name} was held on the machine itself: {detail}",
-	"release":               "{name} {was} released",
-	"queue-pause":           "The rollout was paused",
-	"queue-resume":          "The rollout was resumed",
-	"queue-reprovision":     "{name} {was} told to apply the configuration again",
+	fleet.ActionCreate:              "{name} founded the fleet",
+	actionJoinRequest:               "{name} asked to join",
+	fleet.ActionApprove:             "{name} {was} approved",
+	fleet.ActionApproveAuto:         "{name} {was} auto-approved",
+	fleet.ActionPreApprove:          "{name} {was} approved in advance",
+	fleet.ActionInvite:              "Invite {detail} was created",
+	fleet.ActionRevokeInvite:        "Invite {detail} was revoked",
+	fleet.ActionUseInvite:           "{name} used invite {detail}",
+	fleet.ActionWithdrawPreApproval: "The approval of {name} was withdrawn",
+	fleet.ActionReject:              "{name} {was} rejected",
+	fleet.ActionSetAutoApprove:      "Auto-approve was set to {detail}",
+	fleet.ActionRemove:              "{name} {was} removed",
+	fleet.ActionLeave:               "{name} left",
+	actionOffline:                   "{name} went offline",
+	fleet.ActionRole:                "{name} changed role: {detail}",
+	fleet.ActionLead:                "{name} was elected leader",
+	fleet.ActionMove:                "{name} moved to {detail}",
+	fleet.ActionSet:                 "{detail} was set",
+	fleet.ActionLabel:               "The labels of {name} were changed{signed}: {detail}",
+	fleet.ActionSetSecret:           "A secret was set: {detail}{signed}",
+	fleet.ActionRemoveSecret:        "The secret {detail} was removed",
+	fleet.ActionRecover:             "{name} recovered the fleet",
+	fleet.ActionMergeInto:           "The fleet began to merge into the fleet {detail}",
+	fleet.ActionSigners:             "The signers changed{signed}: {detail}",
+	fleet.ActionPush:                "A push{signed}: {detail}",
+	fleet.ActionStop:                "A change stopped: {detail}",
+	fleet.ActionResume:              "The change {detail} was resumed",
+	fleet.ActionSkip:                "A stage was skipped: {detail}",
+	fleet.ActionApplyFailed:         "{name} failed: {detail}",
+	fleet.ActionRepair:              "{name} was repaired",
+	fleet.ActionRepairFailed:        "The repair of {name} failed: {detail}",
+	fleet.ActionBundleLost:          "{name} does not have the bundle that it had applied",
+	fleet.ActionAttemptsLost:        "{name} has had attempts that the recovered fleet does not know",
+	fleet.ActionRun:                 "A run on {name}{signed}: {detail}",
+	fleet.ActionHold:                "{name} {was} held: {detail}",
+	fleet.ActionLocalHold:           "{name} was held on the machine itself: {detail}",
+	fleet.ActionRelease:             "{name} {was} released",
+	fleet.ActionQueuePause:          "The rollout was paused",
+	fleet.ActionQueueResume:         "The rollout was resumed",
+	fleet.ActionQueueReprovision:    "{name} {was} told to apply the configuration again",
 }
 
 func logCmd(s *session.Session) *cobra.Command {
@@ -181,7 +186,7 @@ func completeLog(f *session.Fleet, log []api.AuditEntry, members []member) []api
 			entry.Machines[j].Name = names[m.ID]
 		}
 		log[i].Name = cmp.Or(entry.Name, names[entry.Subject])
-		if entry.Did == "push" || entry.Did == "set-secret" { // Their details name machines by id.
+		if entry.Did == fleet.ActionPush || entry.Did == fleet.ActionSetSecret { // Their details name machines by id.
 			words := slicesx.Map(strings.Fields(entry.Detail), func(word string) string { return nameIfID(f, word) })
 			log[i].Detail = strings.Join(words, " ")
 		}
@@ -192,11 +197,11 @@ func completeLog(f *session.Fleet, log []api.AuditEntry, members []member) []api
 		log = append(log, api.AuditEntry{At: at, Did: did, Subject: id, Name: name})
 	}
 	for _, request := range f.Waiting {
-		add("join-request", request.ID, request.Name, api.Millis(request.AgeMS))
+		add(actionJoinRequest, request.ID, request.Name, api.Millis(request.AgeMS))
 	}
 	for _, m := range members {
 		if m.Status == api.Offline && m.HeardMS != nil {
-			add("offline", m.ID, m.Name, api.Millis(*m.HeardMS))
+			add(actionOffline, m.ID, m.Name, api.Millis(*m.HeardMS))
 		}
 	}
 

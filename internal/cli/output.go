@@ -50,7 +50,7 @@ func outputCmd(s *session.Session) *cobra.Command {
 			return err
 		}
 		if *attempt != 0 && output.Attempt == 0 { // not found
-			return ui.Refusal("unknown-attempt", "To list those that it keeps, run: pacectl history "+f.Arg(m),
+			return ui.Refusal(api.CodeUnknownAttempt, "To list those that it keeps, run: pacectl history "+f.Arg(m),
 				"%s has no attempt or run %d", p.name, *attempt)
 		}
 		return p.show(output, *follow)
@@ -128,7 +128,7 @@ func (p *outputPrinter) next() (api.Output, error) {
 	}
 
 	// Sleep fails only if the user has interrupted the command.
-	return api.Output{}, &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+	return api.Output{}, &api.Failure{Code: api.CodeInterrupted, Exit: config.ExitFailed,
 		Reason: "stopped following, but the attempt continues", Remedy: "To see its state, run: pacectl rollout"}
 }
 

@@ -49,7 +49,7 @@ func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error
 		return policy, nil
 	}
 	members, err := s.Selected([]string{policy.Canary}) // It fails if no machine matches.
-	if failure, ok := errors.AsType[*api.Failure](err); ok && failure.Code == "unknown-machine" {
+	if failure, ok := errors.AsType[*api.Failure](err); ok && failure.Code == api.CodeUnknownMachine {
 		failure.Reason = "cannot choose a canary: " + failure.Reason
 	}
 

@@ -27,13 +27,50 @@ const (
 	groupGap = 10
 )
 
-// Values of AuditEntry.What that code looks for. Scripts read them in "pacectl log --json", so they must not change.
+// Values of AuditEntry.What. Scripts read them in "pacectl log --json", so they must not change.
 const (
-	ActionCreate    = "create" // the fleet was founded
+	ActionCreate              = "create" // the fleet was founded
+	ActionApprove             = "approve"
+	ActionApproveAuto         = "approve-auto"
+	ActionSetAutoApprove      = "set-auto-approve"
+	ActionPreApprove          = "pre-approve"
+	ActionWithdrawPreApproval = "withdraw-pre-approval"
+	ActionReject              = "reject"
+	ActionInvite              = "invite"
+	ActionRevokeInvite        = "revoke-invite"
+	ActionUseInvite           = "use-invite"
+
 	ActionRemove    = "remove" // machines were removed, as by --cluster-forget
-	ActionRun       = "run"    // its detail is the command, which may hold a password
 	ActionLeave     = "leave"
-	actionLocalHold = "local-hold"
+	ActionRole      = "role"
+	ActionLead      = "lead"
+	ActionMove      = "move" // a machine's address has changed
+	ActionRecover   = "recover"
+	ActionMergeInto = "merge-into"
+
+	ActionSet          = "set"
+	ActionLabel        = "label"
+	ActionSetSecret    = "set-secret"
+	ActionRemoveSecret = "remove-secret"
+	ActionSigners      = "signers"
+	ActionPush         = "push"
+	ActionRun          = "run" // its detail is the command, which may hold a password
+
+	ActionStop             = "stop"
+	ActionResume           = "resume"
+	ActionSkip             = "skip"
+	ActionHold             = "hold"
+	ActionLocalHold        = "local-hold"
+	ActionRelease          = "release"
+	ActionQueuePause       = "queue-pause"
+	ActionQueueResume      = "queue-resume"
+	ActionQueueReprovision = "queue-reprovision"
+
+	ActionApplyFailed  = "apply-failed"
+	ActionRepair       = "repair"
+	ActionRepairFailed = "repair-failed"
+	ActionBundleLost   = "bundle-lost"
+	ActionAttemptsLost = "attempts-lost"
 )
 
 // AuditEntry is one line of pacectl log.

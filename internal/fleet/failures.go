@@ -391,6 +391,6 @@ func (c Resume) apply(tx *transaction) *refusal {
 			tx.put(m)
 		}
 	}
-	tx.audit("resume", "", tx.NameOfChange(c.Change))
+	tx.audit(ActionResume, "", tx.NameOfChange(c.Change))
 	return c.Change.check()
 }

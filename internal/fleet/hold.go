@@ -65,9 +65,9 @@ func (c SetHold) edit(tx *transaction, m *Member) *refusal {
 	m.Deployment.Hold = c.Hold.begunAt(tx.cmd.At)
 	tx.result.Changed |= ChangedProgress
 
-	what := "hold"
+	what := ActionHold
 	if !c.Hold.On {
-		what = "release"
+		what = ActionRelease
 	}
 	tx.auditMachines(what, "", m.Deployment.Hold.Reason, AuditMachine{ID: c.ID})
 	return nil
@@ -95,12 +95,12 @@ func (c SetLocalHold) edit(tx *transaction, m *Member) *refusal {
 	}
 
 	for entry := range tx.auditLog.backward() {
-		if entry.What == actionLocalHold && entry.Subject == c.ID {
+		if entry.What == ActionLocalHold && entry.Subject == c.ID {
 			tx.auditLog.delete(atRevision(entry.Revision))
 			break
 		}
 	}
-	tx.audit(actionLocalHold, c.ID, m.Deployment.LocalHold.Reason)
+	tx.audit(ActionLocalHold, c.ID, m.Deployment.LocalHold.Reason)
 	return nil
 }
 

@@ -178,7 +178,7 @@ func (c CreateInvite) apply(tx *transaction) *refusal {
 	tx.data.Invites = append(tx.data.Invites, invite)
 	tx.dropEndedApprovals()
 	tx.establish()
-	tx.audit("invite", "", invite.ID())
+	tx.audit(ActionInvite, "", invite.ID())
 	return cmp.Or(tx.checkNotMerging(), checkLabels(invite.Labels))
 }
 
@@ -196,7 +196,7 @@ func (c RevokeInvite) apply(tx *transaction) *refusal {
 	tx.data.Invites = slices.Clone(tx.data.Invites)
 	tx.data.Invites[at].Revoked = true
 	tx.dropEndedApprovals()
-	tx.audit("revoke-invite", "", c.InviteID)
+	tx.audit(ActionRevokeInvite, "", c.InviteID)
 	return nil
 }
 
@@ -235,7 +235,7 @@ func (c UseInvite) apply(tx *transaction) *refusal {
 
 	tx.data.Invites = slices.Clone(tx.data.Invites)
 	tx.data.Invites[at].Used++
-	tx.audit("use-invite", c.ID, id)
+	tx.audit(ActionUseInvite, c.ID, id)
 	return nil
 }
 

@@ -72,7 +72,7 @@ func (c MergeInto) apply(tx *transaction) *refusal {
 
 	tx.merging = &Merge{MergeOrder: order, Raw: c.Order, Revision: tx.Revision()}
 	tx.result.Changed |= ChangedMerging
-	tx.audit("merge-into", order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
+	tx.audit(ActionMergeInto, order.LeaderID, order.Survivor+" at "+order.LeaderEndpoint)
 	return nil
 }
 

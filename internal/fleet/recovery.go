@@ -75,7 +75,7 @@ func (c Recover) edit(tx *transaction, m *Member) *refusal {
 	// Removed machines, old secrets and old labels may be back. So nothing rolls out until an operator has looked.
 	tx.putSetting(SettingRolloutPaused, "true")
 
-	tx.audit("recover", m.ID, "")
+	tx.audit(ActionRecover, m.ID, "")
 	return checkText("recovery id", c.RecoveryID, maxDigest)
 }
 
@@ -104,7 +104,7 @@ func (tx *transaction) recordLostAttempt(r *Rollout, m *Member, report Report) {
 	if !tx.Recovery().Predates(deployment.Attempt) {
 		return
 	}
-	tx.audit("attempts-lost", m.ID, "")
+	tx.audit(ActionAttemptsLost, m.ID, "")
 	if deployment.State.Open() { // The machine no longer knows the result of that attempt.
 		tx.voidFailures(r, m)
 	}

@@ -194,13 +194,13 @@ func (tx *transaction) advanceAttempt(r *Rollout, m *Member, report Report) {
 	switch {
 	case report.State.Failed() && deployment.Repair:
 		deployment.Unhealthy = cmp.Or(report.Unhealthy, deployment.Unhealthy)
-		tx.auditWithLine("repair-failed", m.ID, report.Error, report.LastLine)
+		tx.auditWithLine(ActionRepairFailed, m.ID, report.Error, report.LastLine)
 	case report.State.Failed():
 		deployment.Serial = report.Serial
 		deployment.FailedWith = ChangesOf(deployment.Carried)
-		tx.auditWithLine("apply-failed", m.ID, report.Error, report.LastLine)
+		tx.auditWithLine(ActionApplyFailed, m.ID, report.Error, report.LastLine)
 	case report.State == AttemptApplied && deployment.Repair:
-		tx.audit("repair", m.ID, "")
+		tx.audit(ActionRepair, m.ID, "")
 	}
 }
 
@@ -283,7 +283,7 @@ func (tx *transaction) recordLoss(m *Member, boot int64) {
 	bootedSince := old.Boot != 0 && boot != 0 && boot != old.Boot
 	m.Deployment.DueNow = bootedSince && old.State == AttemptApplied && !old.Rebooted
 
-	tx.audit("bundle-lost", m.ID, "")
+	tx.audit(ActionBundleLost, m.ID, "")
 }
 
 // OptedOut is the Deployment.Unable of a machine that refuses bundles on purpose. Any other value is a fault.

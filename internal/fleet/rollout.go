@@ -319,7 +319,7 @@ func (c AddPush) apply(tx *transaction) *refusal {
 	if len(push.Only) > 0 {
 		detail += ", only for " + push.Only.String()
 	}
-	tx.audit("push", "", detail)
+	tx.audit(ActionPush, "", detail)
 	return nil
 }
 

@@ -172,7 +172,7 @@ func (c SetSecret) apply(tx *transaction) *refusal {
 
 	tx.putSecret(old, secret, c.SkipReady)
 	tx.establish()
-	tx.audit("set-secret", "", secret.Name+", for "+strings.Join(secret.To, " "))
+	tx.audit(ActionSetSecret, "", secret.Name+", for "+strings.Join(secret.To, " "))
 	return nil
 }
 
@@ -219,7 +219,7 @@ func (c RemoveSecret) apply(tx *transaction) *refusal {
 	removed := Secret{Name: old.Name, Serial: old.Serial, Signer: old.Signer} // Without a Digest, it counts as removed.
 	// A removal has no --now, so the machines still run the bundle's ready script.
 	tx.putSecret(old, removed, false)
-	tx.audit("remove-secret", "", old.Name)
+	tx.audit(ActionRemoveSecret, "", old.Name)
 	return nil
 }
 

@@ -105,12 +105,12 @@ func (c Set) apply(tx *transaction) *refusal {
 	// Pausing and resuming have their own actions in the audit log.
 	switch {
 	case c.Name != SettingRolloutPaused:
-		tx.audit("set", "", c.Name+"="+value)
+		tx.audit(ActionSet, "", c.Name+"="+value)
 	case tx.Bool(SettingRolloutPaused):
-		tx.audit("queue-pause", "", "")
+		tx.audit(ActionQueuePause, "", "")
 	default:
 		tx.data.Recovery.Paused = false
-		tx.audit("queue-resume", "", "")
+		tx.audit(ActionQueueResume, "", "")
 	}
 	return nil
 }

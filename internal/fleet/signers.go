@@ -55,6 +55,6 @@ func (c AppendSignerList) apply(tx *transaction) *refusal {
 	}
 
 	tx.establish()
-	tx.audit("signers", "", c.Detail)
+	tx.audit(ActionSigners, "", c.Detail)
 	return nil
 }

@@ -43,6 +43,6 @@ func (c AddSkip) apply(tx *transaction) *refusal {
 	skips := append(without(r.Skips, func(old Skip) bool { return old == skip }), skip)
 	r.Skips = skips[max(len(skips)-maxSkips, 0):]
 	tx.endStop(r, r.stopping(func(f Failure) bool { return f.Change.Family() == skip.Change.Family() }), nil)
-	tx.audit("skip", "", tx.NameOfChange(skip.Change)+" without the stage "+skip.Stage)
+	tx.audit(ActionSkip, "", tx.NameOfChange(skip.Change)+" without the stage "+skip.Stage)
 	return nil
 }

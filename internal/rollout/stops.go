@@ -37,7 +37,7 @@ func (l *leader) logStops(ctx context.Context, v *fleet.View, changes []planner.
 			continue
 		}
 		detail := strings.Join(verdict.ResumeAll(), ", ") + ": " + verdict.Why
-		action := fleet.AuditMany{What: "stop", Group: group, Detail: detail, Machines: []string{failure.ID}}
+		action := fleet.AuditMany{What: fleet.ActionStop, Group: group, Detail: detail, Machines: []string{failure.ID}}
 		entry := fleet.Command{Payload: action}
 		if err := l.node.Propose(ctx, entry); err != nil {
 			return err

@@ -122,7 +122,7 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 			metrics: net.JoinHostPort(address, metricsPort), labels: m.Labels})
 	}
 	if len(machines) == 0 && forAnsible { // Ansible would skip every play, and succeed.
-		return ui.Refusal("unknown-machine", "To reach machines through a voter, use --format="+ansibleOverVoters,
+		return ui.Refusal(api.CodeUnknownMachine, "To reach machines through a voter, use --format="+ansibleOverVoters,
 			"no selected machine has an address of its own")
 	}
 

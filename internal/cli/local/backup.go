@@ -159,14 +159,15 @@ func checkSuccessor(path string, earlier *position, next *fleet.View) error {
 	case earlier == nil:
 		return nil
 	case earlier.fleetID != next.FleetID():
-		return ui.Refusal("other-fleet", "Name a voter of that fleet with --via, or use another name for this fleet.",
+		return ui.Refusal(api.CodeOtherFleet,
+			"Name a voter of that fleet with --via, or use another name for this fleet.",
 			"%s was not replaced, because it has fleet %s, and the voter is in fleet %s",
 			quotePath(path), earlier.fleetID, next.FleetID())
 	case fleet.ComparePosition(earlier.epoch, earlier.revision, next.Epoch(), next.Revision()) > 0:
-		return ui.Refusal("refused-by-rule", "Make the backup on the leader, or use another name.",
+		return ui.Refusal(api.CodeRefusedByRule, "Make the backup on the leader, or use another name.",
 			"%s was not replaced, because it has a newer state than the voter", quotePath(path))
 	case earlier.epoch != next.Epoch():
-		return ui.Refusal("refused-by-rule", "Rename that file to keep it, and run this command again.",
+		return ui.Refusal(api.CodeRefusedByRule, "Rename that file to keep it, and run this command again.",
 			"%s was not replaced, because it is from before a recovery, and may have secrets that the fleet has lost",
 			quotePath(path))
 	}
@@ -195,7 +196,8 @@ func interrupted(ctx context.Context) error {
 	if ctx.Err() == nil {
 		return nil
 	}
-	return &api.Failure{Code: "interrupted", Exit: config.ExitFailed, Reason: "interrupted, so nothing was changed"}
+	return &api.Failure{Code: api.CodeInterrupted, Exit: config.ExitFailed,
+		Reason: "interrupted, so nothing was changed"}
 }
 
 // checkBackup returns the state in a backup. It fails if a restore could not use the backup.

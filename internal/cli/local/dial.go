@@ -23,7 +23,7 @@ func (m *Machine) CanDial() bool {
 func (m *Machine) Dial(ctx context.Context, endpoint string) (*Connection, error) {
 	_, key, err := m.readKey()
 	if err != nil {
-		return nil, &api.Failure{Code: "failed",
+		return nil, &api.Failure{Code: api.CodeFailed,
 			Reason: "cannot load this machine's key to contact the other machine: " + err.Error(),
 			Remedy: "Run this on a voter, as an administrator.", Exit: config.ExitFailed}
 	}

@@ -240,7 +240,7 @@ func (s *Shell) exchange(input io.Reader, receive func(progress func()) error) e
 	failure := &api.Failure{Code: api.CodeNoAnswer, Exit: config.ExitNoAnswer, Remedy: "Run the command again."}
 	switch {
 	case s.ctx.Err() != nil:
-		failure.Code = "interrupted"
+		failure.Code = api.CodeInterrupted
 		failure.Exit = config.ExitFailed
 		failure.Reason = "interrupted"
 	case stalled.Load():

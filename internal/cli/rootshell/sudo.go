@@ -166,5 +166,5 @@ func (s *Shell) startRootLoop(sudo, input string) error {
 func (s *Shell) rootLogin() string { return "root@" + s.Host[strings.LastIndex(s.Host, "@")+1:] }
 
 func (s *Shell) noRoot(reason, remedy string) error {
-	return &api.Failure{Code: "permission", Exit: config.ExitFailed, Reason: reason, Remedy: remedy}
+	return &api.Failure{Code: api.CodePermission, Exit: config.ExitFailed, Reason: reason, Remedy: remedy}
 }

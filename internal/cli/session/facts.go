@@ -144,7 +144,8 @@ func IsScriptFact(name string) bool {
 // FactNames validates typed names of facts, and returns them without their prefix.
 func (f *Fleet) FactNames(typed []string) ([]string, error) {
 	if len(typed) > 0 && IsLearner(f.Self) {
-		return nil, ui.Refusal("not-a-voter", "Run the command on a voter. To list them, run: pacectl machines voter",
+		return nil, ui.Refusal(api.CodeNotAVoter,
+			"Run the command on a voter. To list them, run: pacectl machines voter",
 			"only voters hold the facts of other machines")
 	}
 

@@ -101,6 +101,6 @@ func (s *Session) FleetOnVoter() (*Fleet, error) {
 
 	leader := cmp.Or(f.Leader, &api.Machine{Name: "VOTER"}) // Without a leader, the advice has a placeholder.
 	voter := display.Argument(leader.Name)
-	return nil, ui.Refusal("refused-by-rule", "Run it on "+voter+", or add --via="+voter,
+	return nil, ui.Refusal(api.CodeRefusedByRule, "Run it on "+voter+", or add --via="+voter,
 		"only a voter can do this, and %s is a learner", f.Self.Name)
 }

@@ -106,7 +106,7 @@ func (s *Session) Pick(word string, members []Member) (Member, error) {
 		return Member{}, Ambiguous(word, found)
 	}
 
-	return Member{}, ui.Refusal("unknown-machine", s.hintForUnknown(word), "there is no machine %q", word)
+	return Member{}, ui.Refusal(api.CodeUnknownMachine, s.hintForUnknown(word), "there is no machine %q", word)
 }
 
 // hintForUnknown returns the advice for a word that refers to no member.
@@ -154,7 +154,7 @@ func Ambiguous(word string, found []Member) error {
 	if replaced := summary.Replaced.First; len(replaced) > 0 {
 		hint += ". If the machine was reinstalled, run: " + ReplaceCommand(replaced[0])
 	}
-	return &api.Failure{Code: "ambiguous", Exit: config.ExitUsage,
+	return &api.Failure{Code: api.CodeAmbiguous, Exit: config.ExitUsage,
 		Reason: word + " matches " + ui.Count(len(found), "machine"), Remedy: hint}
 }
 

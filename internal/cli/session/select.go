@@ -98,7 +98,7 @@ func (s *Session) Matching(words []string, list lister, ifNone IfNone) ([]Member
 }
 
 func noMatch(words []string) error {
-	return ui.Refusal("unknown-machine", "To list them, run: pacectl machines",
+	return ui.Refusal(api.CodeUnknownMachine, "To list them, run: pacectl machines",
 		"no machine matches %q", strings.Join(slicesx.Filter(words, selector.IsFilter), " "))
 }
 

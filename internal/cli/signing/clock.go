@@ -42,7 +42,7 @@ func CheckClocks(s *session.Session, f *session.Fleet) error {
 		hint = "Correct the wrong clock, here or on the leader " + display.Word(f.Leader.Name) +
 			", and try again. On this computer: " + suggest.Command(suggest.SyncClock)
 	}
-	return ui.Refusal("clock-skewed", hint, "nothing was signed, because the clocks differ by over a minute: %s",
+	return ui.Refusal(api.CodeClockSkewed, hint, "nothing was signed, because the clocks differ by over a minute: %s",
 		DescribeClocks(s, f.LeaderAhead))
 }
 

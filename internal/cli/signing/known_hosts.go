@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
@@ -62,7 +63,7 @@ func CheckHostsToUse(state *workstation.State, names []string, claimed, typedID 
 		return nil // The operator has confirmed the claim.
 	}
 	if typedID != "" {
-		return ui.Refusal("other-fleet", "Check the id and the host.",
+		return ui.Refusal(api.CodeOtherFleet, "Check the id and the host.",
 			"nothing was changed, because %s names fleet %s, and not %s", ui.List(names), claimed, typedID)
 	}
 
@@ -94,9 +95,11 @@ func checkClaim(state *workstation.State, name, claimed string) error {
 	case before == claimed:
 		return nil
 	case before != "":
-		return ui.Refusal("other-fleet", hint, "%s was in fleet %s, and now claims to be in %s", name, before, fleet)
+		return ui.Refusal(api.CodeOtherFleet, hint,
+			"%s was in fleet %s, and now claims to be in %s", name, before, fleet)
 	case hasKeyOrSigners || len(state.HostsOf(claimed)) > 0:
-		return ui.Refusal("other-fleet", hint, "%s is new to this workstation, and claims to be in %s", name, fleet)
+		return ui.Refusal(api.CodeOtherFleet, hint,
+			"%s is new to this workstation, and claims to be in %s", name, fleet)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func SignedRecipients(
 ) ([]string, error) {
 	stored := slicesx.Filter(known.Secrets, func(s api.SecretStatus) bool { return s.Name == name })
 	if len(stored) == 0 {
-		return nil, ui.Refusal("refused-by-rule", "Say which machines get it, such as --to=role=db.",
+		return nil, ui.Refusal(api.CodeRefusedByRule, "Say which machines get it, such as --to=role=db.",
 			"the secret is new, and selects no machine")
 	}
 	trusted, err := trustedSigners(s, f, own)
@@ -49,7 +49,7 @@ func SignedRecipients(
 	}
 
 	// Show the voter's unverified selector only as a suggestion, which the operator must check and type again.
-	return nil, ui.Refusal("unverified-recipients",
+	return nil, ui.Refusal(api.CodeUnverifiedRecipients,
 		"Say which machines get it. Check --to against what you know, and run: "+suggest.SetSecret(name, stored[0].To),
 		"nothing was set, because the secret's selector is outdated, or signed with a key that you do not trust")
 }

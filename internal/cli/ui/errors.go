@@ -9,11 +9,11 @@ import (
 
 // UsageError is the error for a command that was typed wrongly. hint says what to type instead.
 func UsageError(hint, format string, args ...any) error {
-	return &api.Failure{Code: "usage", Exit: config.ExitUsage, Reason: fmt.Sprintf(format, args...), Remedy: hint}
+	return &api.Failure{Code: api.CodeUsage, Exit: config.ExitUsage, Reason: fmt.Sprintf(format, args...), Remedy: hint}
 }
 
 // Refusal is the error for a valid command that a rule forbids.
-// code is the error's name for scripts, and hint tells a person what to run next.
+// code is the error's name for scripts, such as api.CodeOtherFleet. hint tells a person what to run next.
 func Refusal(code, hint, format string, args ...any) error {
 	return &api.Failure{Code: code, Exit: config.ExitRefused, Reason: fmt.Sprintf(format, args...), Remedy: hint}
 }

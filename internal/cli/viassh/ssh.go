@@ -233,7 +233,7 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, messages io.Writer
 		return nil
 	}
 	if ctx.Err() != nil {
-		return &api.Failure{Code: "interrupted", Exit: config.ExitFailed,
+		return &api.Failure{Code: api.CodeInterrupted, Exit: config.ExitFailed,
 			Reason: "interrupted; anything that " + l.Host + " has started continues",
 			Remedy: "To check, run: pacectl status"}
 	}
