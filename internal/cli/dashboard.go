@@ -21,7 +21,7 @@ func dashboardCmd(s *session.Session) *cobra.Command {
 }
 
 func showDashboard(s *session.Session) error {
-	if s.Machine.Config.Scheduler != "" { // --scheduler sends commands to another machine's node, without ssh.
+	if s.Machine.Config.SendTo != "" { // --scheduler sends commands to another machine's node, without ssh.
 		return ui.UsageError("For another machine's page, use --via=HOST.",
 			"the web page does not work with --scheduler")
 	}

@@ -43,7 +43,7 @@ func nodeCmd(s *session.Session) *cobra.Command {
 func membershipLines(t *ui.Text, node *api.NodeStatus) {
 	t.Line("version  %s\nmode  %s\nnode-id  %s\nname  %s", node.Version, node.Mode, node.NodeID, words(node.Name))
 	t.Line("public-key  %s", node.PublicKey)
-	t.Line("fleet-id  %s\nfleet-pin  %s", cmp.Or(node.FleetID, "none"), cmp.Or(node.FleetPin, "none"))
+	t.Line("fleet-id  %s\nfleet-pin  %s", cmp.Or(node.PinForOthers, "none"), cmp.Or(node.OwnPin, "none"))
 
 	leader := "none"
 	if node.Leader != nil {

@@ -42,7 +42,7 @@ func pinWith(s *session.Session, promoted []member) (*formation.Pin, error) {
 	if err != nil {
 		return nil, err
 	}
-	pin, err := formation.ParsePin(node.FleetID)
+	pin, err := formation.ParsePin(node.PinForOthers)
 	if err != nil {
 		return nil, err
 	}

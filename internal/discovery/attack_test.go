@@ -131,7 +131,7 @@ func TestFloodIsBoundedAndEvictsNoMember(t *testing.T) {
 	equal(t, "entries", n.heard(), 1+maxNonMembers+maxUnproven)
 	equal(t, "proven sources", len(n.limits.proven), maxProvenSources)
 	equal(t, "buckets are bounded", len(n.limits.challenge.sources) <= sweepSourcesAt, true)
-	equal(t, "evictions are counted", n.Count(CountBeaconsOverBound) > 0, true)
+	equal(t, "evictions are counted", n.Count(CountEntriesDisplaced) > 0, true)
 	n.meet(voter(3))
 	equal(t, "members", n.verified(), 2)
 	n.wait(2 * time.Minute)

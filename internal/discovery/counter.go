@@ -7,7 +7,6 @@ import "pace-node/internal/format/wire"
 type Counter uint8
 
 // Counters of the exchange. The help texts in Counters say what each one counts.
-// CountBeaconsOverBound counts more than beacons: also a proof that is dropped because too many wait to be verified.
 const (
 	CountBeaconsSent Counter = iota
 	CountBeaconsHeard
@@ -22,7 +21,7 @@ const (
 	CountRefusedNotIssued
 	CountProofChecksWithheld
 	CountRepliesWithheld
-	CountBeaconsOverBound
+	CountEntriesDisplaced
 	CountDatagramsMalformed
 	counterKinds // how many there are
 )
@@ -102,7 +101,7 @@ var Counters = [counterKinds]CounterRow{
 		Help:    "Replies not sent: rate limit, size limit or nothing to announce.",
 	},
 	{
-		Counter: CountBeaconsOverBound,
+		Counter: CountEntriesDisplaced,
 		Metric:  "pace_discovery_beacons_over_bound_total",
 		Help:    "Entries displaced from a full table.",
 	},

@@ -112,7 +112,7 @@ func (x *Exchange) postpone(proof packet) {
 		return
 	}
 
-	x.counts[CountBeaconsOverBound]++ // Despite its name, this counter also counts dropped proofs.
+	x.counts[CountEntriesDisplaced]++
 	x.limits.backlog[x.random(maxBacklog)] = proof
 }
 

@@ -146,7 +146,7 @@ func (t *peers) knows(now time.Time, p *peer) bool {
 func (x *Exchange) insert(table []*peer, p *peer, size int) []*peer {
 	table = slices.DeleteFunc(table, p.replaces)
 	if len(table) == size {
-		x.counts[CountBeaconsOverBound]++
+		x.counts[CountEntriesDisplaced]++
 		table = slices.Delete(table, 0, 1)
 	}
 	return append(table, p)

@@ -2,7 +2,7 @@
 //
 // A waiting machine keeps a stream to the leader open, on which it gets "pending" answers and then the decision.
 //
-// The package does no I/O, and reads no clock. It reads the fleet's state through the type Facts.
+// The package does no I/O, and reads no clock. It reads the fleet's state through the type FleetState.
 // The caller signs the answers, and adds approved machines to the fleet's state.
 package enrollment
 
@@ -42,8 +42,8 @@ type Decision uint8
 
 // Decisions.
 const (
-	Waiting Decision = iota + 1
-	ApprovedManually
+	Waiting  Decision = iota + 1
+	Approved          // by an administrator or an invite
 	ApprovedAuto
 	Rejected
 )

@@ -27,13 +27,13 @@ func errOf[T any](_ T, err error) error      { return err }
 // leader is a List with a clock and a fleet.
 type leader struct {
 	*List
-	now    time.Time
-	facts  Facts
-	counts map[string]int
+	now        time.Time
+	fleetState FleetState
+	counts     map[string]int
 }
 
 func newLeader() *leader {
-	l := &leader{now: time.Unix(1_800_000_000, 0), facts: Facts{FormatInUse: 2}, counts: map[string]int{}}
+	l := &leader{now: time.Unix(1_800_000_000, 0), fleetState: FleetState{FormatInUse: 2}, counts: map[string]int{}}
 	l.List = NewList(ListConfig{
 		PerSource: func() int { return 4 },
 		Count:     func(Counter) {},
@@ -51,7 +51,7 @@ func (l *leader) ask(n int, changes ...func(*Request)) Result {
 		change(&r)
 	}
 	r.Signature = key.Sign(r.Message())
-	return l.Decide(l.now, r, l.facts, func(b []byte) { rand.Read(b) })
+	return l.Decide(l.now, r, l.fleetState, func(b []byte) { rand.Read(b) })
 }
 
 // tick advances the clock by minutes, until Tick has work.
@@ -86,7 +86,7 @@ func TestInvalidRequestsAreRefusedEvenIfPreApproved(t *testing.T) {
 		},
 	} {
 		l := newLeader()
-		l.cfg.LoopbackOK, l.facts.PreApproved = true, always
+		l.cfg.LoopbackOK, l.fleetState.PreApproved = true, always
 		for i, change := range changes {
 			if result := l.ask(1, change); result.Err == nil || result.AddMember || result.Refusal != refusal {
 				t.Errorf("refusal %s, case %d: %+v", refusal, i, result)
@@ -107,12 +107,12 @@ func TestSourceLimitAppliesOnlyToUnknownMachines(t *testing.T) {
 	l.cfg.PerSource = func() int { return 5 }
 	equal(t, "waits with a higher limit", l.ask(5, subnet(5)).Waits, true)
 
-	l.facts.PreApproved = always
+	l.fleetState.PreApproved = always
 	equal(t, "pre-approved", l.ask(9, subnet(9)).AddMember, true)
-	l.facts.IsMember = always
+	l.fleetState.IsMember = always
 	result := l.ask(9, subnet(9))
 	equal(t, "a member needs no commit", result.Outcome == wire.JoinApproved && !result.AddMember, true)
-	l.facts.Revoked = func(identity.PublicKey) (uint64, bool) { return 1, true }
+	l.fleetState.Revoked = func(identity.PublicKey) (uint64, bool) { return 1, true }
 	equal(t, "revoked", l.ask(9, subnet(9)).Outcome, wire.JoinRevoked)
 }
 
@@ -221,11 +221,11 @@ func TestAutoApproveLastsAtMostADay(t *testing.T) {
 
 func TestListFollowsTheFleetsState(t *testing.T) {
 	l := newLeader()
-	l.facts.MemberNamed = func(string) (string, time.Time, bool) { return "member", l.now, true }
+	l.fleetState.MemberNamed = func(string) (string, time.Time, bool) { return "member", l.now, true }
 	l.ask(1)
-	l.Review(l.now, Facts{})
+	l.Review(l.now, FleetState{})
 	equal(t, "conflict with a removed member", l.Rows(l.now)[0].NameTakenBy, "")
-	equal(t, "new members", len(l.Review(l.now, Facts{IsMember: always})), 1)
+	equal(t, "new members", len(l.Review(l.now, FleetState{IsMember: always})), 1)
 	l.DropApprovals(func(RowID) bool { return true })
 	l.ask(1)
 	equal(t, "waiting again", l.Waiting(), 1)

@@ -49,9 +49,8 @@ func (r *Request) validRaftEndpoint() string {
 	return r.RaftEndpoint
 }
 
-// Facts gives access to the fleet's current state. A nil function finds nothing.
-// These are not the facts that machines report about themselves.
-type Facts struct {
+// FleetState gives access to the fleet's current state. A nil function finds nothing.
+type FleetState struct {
 	FormatInUse int // the data format that a machine must be able to read to join
 	FleetIsFull bool
 	Revoked     func(key identity.PublicKey) (revision uint64, revoked bool)
@@ -62,9 +61,11 @@ type Facts struct {
 	MemberNamed func(name string) (id string, heard time.Time, ok bool)
 }
 
-func (f *Facts) hasMember(row RowID) bool { return f.IsMember != nil && f.IsMember(row.ID, row.Key) }
+func (f *FleetState) hasMember(row RowID) bool {
+	return f.IsMember != nil && f.IsMember(row.ID, row.Key)
+}
 
-func (f *Facts) hasPreApproved(row RowID) bool {
+func (f *FleetState) hasPreApproved(row RowID) bool {
 	return f.PreApproved != nil && f.PreApproved(row.ID, row.Key)
 }
 
@@ -113,7 +114,7 @@ func CheckID(id string, key identity.PublicKey) *wire.Error {
 }
 
 // Decide decides on a join request. entropy fills its argument with random bytes.
-func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) Result {
+func (l *List) Decide(now time.Time, r Request, f FleetState, entropy func([]byte)) Result {
 	l.expire(now)
 	result := l.validate(&r, &f)
 	if result.Err == nil {
@@ -128,7 +129,7 @@ func (l *List) Decide(now time.Time, r Request, f Facts, entropy func([]byte)) R
 }
 
 // validate returns the first refusal that applies, or the zero value. The expensive signature check comes last.
-func (l *List) validate(r *Request, f *Facts) Result {
+func (l *List) validate(r *Request, f *FleetState) Result {
 	const (
 		upgrade       = "Upgrade this machine. It will then ask again."
 		resetIdentity = "Stop that machine's node and run there: sudo pace-node --reset-identity"
@@ -174,7 +175,7 @@ func (l *List) validate(r *Request, f *Facts) Result {
 func (l *List) sameMachine(r *Request) bool { return l.cfg.LoopbackOK && r.Source.Unmap().IsLoopback() }
 
 // answer decides on a valid request. A machine that the fleet knows needs no row, so a full list cannot block it.
-func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
+func (l *List) answer(now time.Time, r *Request, f *FleetState, entropy func([]byte)) Result {
 	id := RowID{ID: r.ID, Key: r.Key}
 	if f.Revoked != nil {
 		if _, revoked := f.Revoked(id.Key); revoked {
@@ -196,9 +197,8 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 	}
 
 	// The machine may still have a row from before the fleet knew it. Mark that row as approved.
-	// ApprovedManually stands for every approval other than auto-approve, so it also covers an invite.
 	if e := l.find(id); e != nil && !e.approved() {
-		l.decide(now, e, ApprovedManually)
+		l.decide(now, e, Approved)
 	}
 
 	// If adding the member fails, the answer becomes "pending". So prepare a challenge for that answer.
@@ -209,7 +209,7 @@ func (l *List) answer(now time.Time, r *Request, f *Facts, entropy func([]byte))
 }
 
 // enqueue adds or updates the row of a request, and auto-approves it if allowed.
-func (l *List) enqueue(now time.Time, r *Request, f *Facts, entropy func([]byte)) Result {
+func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]byte)) Result {
 	id := RowID{ID: r.ID, Key: r.Key}
 	result := Result{Row: id, Outcome: wire.JoinPending, Waits: true, HasChallenge: true}
 
@@ -281,7 +281,7 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 }
 
 // update copies a request into its row, and creates the next challenge.
-func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy func([]byte)) {
+func (l *List) update(now time.Time, e *entry, r *Request, f *FleetState, entropy func([]byte)) {
 	e.Name = r.Name
 	e.Platform = r.Platform
 	e.Version = r.Version
@@ -302,10 +302,10 @@ func (l *List) update(now time.Time, e *entry, r *Request, f *Facts, entropy fun
 
 // markNameClash looks for a member that has the row's name. It sets NameTakenBy to that member's id, and NameHeard to
 // when that member was last online. Without such a member, it clears both.
-func (e *entry) markNameClash(facts *Facts) {
+func (e *entry) markNameClash(fleetState *FleetState) {
 	e.NameTakenBy = ""
 	e.NameHeard = time.Time{}
-	if facts.MemberNamed != nil && e.Name != "" {
-		e.NameTakenBy, e.NameHeard, _ = facts.MemberNamed(e.Name)
+	if fleetState.MemberNamed != nil && e.Name != "" {
+		e.NameTakenBy, e.NameHeard, _ = fleetState.MemberNamed(e.Name)
 	}
 }

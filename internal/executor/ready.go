@@ -55,7 +55,7 @@ func (s *state) beginApply() {
 	}
 
 	// Floors remembers the bundles that the machine has begun to apply, so that it can refuse older ones.
-	s.Floors = s.Floors.Begun(s.Trying.Floor, s.Trying.Header, time.Now())
+	s.Floors = s.Floors.Begun(s.Trying.FloorName, s.Trying.Header, time.Now())
 }
 
 // deferral asks again whether a Deferred attempt must wait. It returns the reason, or "" if the attempt may go on.

@@ -134,7 +134,8 @@ func (f *farm) settle() (showsStop bool) {
 
 	for {
 		v := f.state.View()
-		plan := planner.New(v, planner.Facts{Leader: "voter", Now: f.now, Contacts: contacts, Spreading: f.spreading})
+		observed := planner.Observations{Leader: "voter", Now: f.now, Contacts: contacts, Spreading: f.spreading}
+		plan := planner.New(v, observed)
 		f.spreading = plan.Spreading
 		if len(plan.Grant) == 0 {
 			changes := plan.Changes()

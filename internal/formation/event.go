@@ -55,7 +55,7 @@ type Event struct {
 	Roster    []byte
 	Full      bool // the leader's list of join requests had no room
 	Trigger   Trigger
-	Target    *Target
+	Target    *JoinTarget
 	Own       Own
 }
 
@@ -95,7 +95,7 @@ type Action struct {
 	Origin     Origin
 	RequireKey identity.PublicKey
 	Transition Transition
-	Target     *Target            // a copy, or nil
+	Target     *JoinTarget        // a copy, or nil
 	Roster     []byte             // for Approved and RecoveryFollowed
 	From       identity.PublicKey // the signer of Roster
 	Chosen     bool               // with Roster: an administrator chose this fleet, with --fleet-id or an invite

@@ -199,7 +199,7 @@ func (d *driver) expect(want string) {
 // asks checks the endpoint of the target, which is empty unless the machine is pending.
 func (d *driver) asks(want string) {
 	d.t.Helper()
-	equal(d.t, "target", cmp.Or(d.Own().Target, &Target{}).Endpoint, want)
+	equal(d.t, "target", cmp.Or(d.Own().Target, &JoinTarget{}).Endpoint, want)
 }
 
 func equal[T comparable](t testing.TB, what string, got, want T) {

@@ -33,7 +33,7 @@ type Own struct {
 	NodeID      string
 	Key         identity.PublicKey
 	ApprovedBy  identity.PublicKey // the key that signed the approval; zero for a founder
-	Target      *Target            // set while pending
+	Target      *JoinTarget        // set while pending
 	OldFleetID  string             // the fleet that this machine left in a merge
 
 	// AutoApproving is set while this machine approves every join request. It is never saved: a restart ends it.
@@ -63,8 +63,8 @@ func (o *Own) State() wire.SummaryState {
 	return wire.StateEstablished
 }
 
-// Target is the fleet that a pending machine has asked to join. It has nothing to do with the target of a rollout.
-type Target struct {
+// JoinTarget is the fleet that a pending machine has asked to join.
+type JoinTarget struct {
 	FleetID  string               `json:"cluster"`
 	Created  uint64               `json:"created"`
 	State    wire.SummaryState    `json:"state"`
@@ -75,7 +75,7 @@ type Target struct {
 	Origin   Origin               `json:"origin"`             // how the fleet was found
 }
 
-func (t *Target) clone() *Target {
+func (t *JoinTarget) clone() *JoinTarget {
 	if t == nil {
 		return nil
 	}

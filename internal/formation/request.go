@@ -93,7 +93,7 @@ func (m *FSM) retryRequest() {
 }
 
 // cancelUnpinned cancels a join request that the pin does not allow. That happens if the pin was set after the request.
-func (m *FSM) cancelUnpinned(target *Target) {
+func (m *FSM) cancelUnpinned(target *JoinTarget) {
 	// Say birch's fleet has merged into alder's. birch is then bound: it is pinned to alder's fleet by Own.BoundTo.
 	// RequestCancelled would clear that pin, and let birch join any fleet. TargetClosed keeps the pin.
 	if m.bound() {

@@ -34,8 +34,8 @@ type probe struct {
 }
 
 // targetOf returns where to send a join request. The endpoint is empty if there is no way to reach the fleet.
-func (m *FSM) targetOf(seen Fleet) *Target {
-	target := &Target{
+func (m *FSM) targetOf(seen Fleet) *JoinTarget {
+	target := &JoinTarget{
 		FleetID:  seen.FleetID,
 		Created:  seen.Created,
 		State:    seen.State,
@@ -70,7 +70,7 @@ func (m *FSM) targetOf(seen Fleet) *Target {
 }
 
 // fleet converts the target to a Fleet, for a warning or a comparison with other fleets.
-func (t *Target) fleet() Fleet {
+func (t *JoinTarget) fleet() Fleet {
 	return Fleet{
 		FleetID: t.FleetID,
 		Created: t.Created,

@@ -17,9 +17,9 @@ const TypedSeedWait = 30 * time.Second
 
 // seedAnswer is where a typed seed leads.
 type seedAnswer struct {
-	resolved bool    // it leads to a fleet, or back to this machine
-	target   *Target // that fleet, or nil
-	asked    string  // if the seed is pending: the endpoint that it asks
+	resolved bool        // it leads to a fleet, or back to this machine
+	target   *JoinTarget // that fleet, or nil
+	asked    string      // if the seed is pending: the endpoint that it asks
 }
 
 // prefersSeed reports whether typed seeds decide which fleet is asked.

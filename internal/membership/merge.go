@@ -97,7 +97,7 @@ func (r *Replica) obey(order *wire.MergeOrder) {
 		Kind:    formation.EvTrigger,
 		Trigger: formation.MergedInto,
 		From:    signer.Key,
-		Target: &formation.Target{
+		Target: &formation.JoinTarget{
 			FleetID:  order.Survivor,
 			State:    wire.StateEstablished,
 			Origin:   formation.OriginBeacon, // A merge has no origin of its own. This one ranks lowest.

@@ -41,12 +41,12 @@ func (m *machine) onlyRenews() bool {
 
 // brakeOn returns the failed machine that m's renewal waits for, or nil. A change waits for no brake.
 func (p *Plan) brakeOn(m *machine) *fleet.Member {
-	return p.brakes.For(p.view, m.Member, p.facts.Now)
+	return p.brakes.For(p.view, m.Member, p.observed.Now)
 }
 
 // waitsOnlyForBrake reports whether m has all of its changes, and a brake delays a renewal that is due.
 func (p *Plan) waitsOnlyForBrake(m *machine) bool {
-	isDue := m.Deployment.LacksRenewal() || m.Deployment.Certificate.IsDue(p.facts.Now)
+	isDue := m.Deployment.LacksRenewal() || m.Deployment.Certificate.IsDue(p.observed.Now)
 	return isDue && p.brakeOn(m) != nil && len(m.lacks()) == 0
 }
 
@@ -90,7 +90,7 @@ func (p *Plan) renewsAhead(m *machine) bool {
 
 	first, _ := m.firstInLine()
 	isMoving := first.Deployment.State == fleet.AttemptRunning || (first.status == queued && !p.isSlow(first))
-	if isMoving && !p.view.CertificateInUse(m.Member).EndsSoon(p.facts.Now) {
+	if isMoving && !p.view.CertificateInUse(m.Member).EndsSoon(p.observed.Now) {
 		return false
 	}
 
@@ -120,13 +120,13 @@ func (p *Plan) considerRenewal(m *machine) {
 // That failure would count against a good change. The attempt waits only for the helper's first try.
 func (p *Plan) awaitsRenewal(m *machine) bool {
 	provision := &m.Provision
-	if !p.facts.HelperUsable || provision.Exempt || queue.IsRetrying(*provision) {
+	if !p.observed.HelperUsable || provision.Exempt || queue.IsRetrying(*provision) {
 		return false
 	}
 
 	hasFailedWithIt := m.Deployment.AttemptRenews() && m.Deployment.State.Failed()
-	isSuspect := hasFailedWithIt || provision.Certificate.HasExpired(p.facts.Now)
-	return isSuspect && p.view.CertificateToRenew(m.Member).IsDue(p.facts.Now)
+	isSuspect := hasFailedWithIt || provision.Certificate.HasExpired(p.observed.Now)
+	return isSuspect && p.view.CertificateToRenew(m.Member).IsDue(p.observed.Now)
 }
 
 // Certificate describes the certificate from the helper that a machine uses.
@@ -193,7 +193,7 @@ func (p *Plan) CertificateOf(member *fleet.Member) *Certificate {
 		return nil
 	}
 
-	out := &Certificate{Expires: inUse.Expires, Renews: inUse.Renews, State: StateOfCertificate(inUse, p.facts.Now)}
+	out := &Certificate{Expires: inUse.Expires, Renews: inUse.Renews, State: StateOfCertificate(inUse, p.observed.Now)}
 	if out.State != CertificateValid {
 		out.Obstacle, out.Why = p.renewalObstacle(p.machineOf(member))
 	}
@@ -207,7 +207,7 @@ func (p *Plan) CertificateOf(member *fleet.Member) *Certificate {
 func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 	deployment := &m.Deployment
 	provision := &m.Provision
-	lacksAnswer := !deployment.LacksRenewal() || provision.Certificate.IsOverdue(p.facts.Now)
+	lacksAnswer := !deployment.LacksRenewal() || provision.Certificate.IsOverdue(p.observed.Now)
 	brake := p.brakeOn(m)
 
 	switch {
@@ -215,7 +215,7 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 		return ObstaclePause, "the rollout is paused"
 	case provision.Exempt:
 		return ObstacleExempt, "it takes no work from the fleet"
-	case lacksAnswer && !p.facts.Helper:
+	case lacksAnswer && !p.observed.Helper:
 		return ObstacleNoHelper, "the leader has no helper"
 	case lacksAnswer && queue.StateOf(*provision) == queue.StateDeferred:
 		return ObstacleDeferral, queue.Explain(*provision)

@@ -253,7 +253,7 @@ func (w *world) apply(hosts []*host, now bool) {
 
 // resumable returns the arguments for "rollout resume" that the status names.
 func (w *world) resumable() (names []string) {
-	for _, verdict := range planner.New(w.state.View(), w.facts()).Changes() {
+	for _, verdict := range planner.New(w.state.View(), w.observe()).Changes() {
 		if verdict.Resume != "" && !slices.Contains(names, verdict.Resume) {
 			names = append(names, verdict.Resume)
 		}

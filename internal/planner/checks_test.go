@@ -50,7 +50,7 @@ func (w *world) checkBasis() {
 	basis := w.plan.Basis()
 	for m := range basis.View.Members() {
 		checkDeployment(&m)
-		single := basis.For(&m, w.plan.Facts())
+		single := basis.For(&m, w.plan.Observations())
 		state, cause := single.StateOf(&m)
 		wantState, wantCause := w.plan.StateOf(&m)
 		same := state == wantState && cause == wantCause && single.DeferralOf(m.ID) == w.plan.DeferralOf(m.ID)

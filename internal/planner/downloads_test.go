@@ -156,18 +156,18 @@ func (w *world) checkPlaces() {
 			continue
 		}
 
-		facts := w.plan.Facts()
-		facts.Contacts = maps.Clone(facts.Contacts)
+		observed := w.plan.Observations()
+		observed.Contacts = maps.Clone(observed.Contacts)
 		for _, h := range w.hosts {
 			if h.fetching == push.bundle() && !h.wasDelayed() && h.problem == "" && !h.away {
-				contact := facts.Contacts[h.id]
+				contact := observed.Contacts[h.id]
 				contact.Has = push.bundle()
-				facts.Contacts[h.id] = contact
+				observed.Contacts[h.id] = contact
 			}
 		}
 
 		h := w.host(attempt.ID)
-		inTurn := slices.ContainsFunc(planner.New(w.state.View(), facts).Grant, grantTo(h))
+		inTurn := slices.ContainsFunc(planner.New(w.state.View(), observed).Grant, grantTo(h))
 		switch {
 		case h.voter && w.lacksUsualTime(push):
 		case h.voter:
@@ -198,8 +198,8 @@ func (w *world) checkEndlessDownloads() {
 		return
 	}
 
-	facts := w.plan.Facts()
-	facts.Contacts = maps.Clone(facts.Contacts)
+	observed := w.plan.Observations()
+	observed.Contacts = maps.Clone(observed.Contacts)
 	for _, h := range w.hosts {
 		suggestsHold := func(verdict planner.Verdict) bool {
 			return strings.HasPrefix(verdict.Remedy, "pacectl hold ") && w.parseAdvice(verdict.Remedy).machine == h
@@ -210,12 +210,12 @@ func (w *world) checkEndlessDownloads() {
 		maySkip := w.stagesAfter(h) > 0 && slices.ContainsFunc(changes, offersSkip)
 		waitsForHold := deployment.IsWaitingCanary() && (slices.ContainsFunc(changes, suggestsHold) || maySkip)
 		if h.trickles && h.fetching.Serial != 0 && !waitsForHold {
-			contact := facts.Contacts[h.id]
+			contact := observed.Contacts[h.id]
 			contact.Problem = "its download has failed"
-			facts.Contacts[h.id] = contact
+			observed.Contacts[h.id] = contact
 		}
 	}
-	without := planner.New(w.state.View(), facts)
+	without := planner.New(w.state.View(), observed)
 
 	const promise = "(m) an endless download holds up another machine for ever"
 	for _, attempt := range without.Grant {

@@ -110,7 +110,7 @@ func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []
 		// Spreading has the families that are rolling out now, each with the state's revision at which it began.
 		// deployment.Attempt is the revision at which m's attempt was granted. Earlier attempts do not count. So if ten
 		// machines were off during a push and return a week later, the push starts slowly again.
-		since, spreads := p.facts.Spreading[part.Family()]
+		since, spreads := p.observed.Spreading[part.Family()]
 		if spreads && deployment.Attempt >= since {
 			// Group is the group of this attempt. SucceededIn can be older, if the attempt ran no script.
 			p.successes[cohort{part.Family(), deployment.Group}]++

@@ -227,7 +227,7 @@ func (p *Plan) noteSpreading(m *machine) {
 		return
 	}
 	for _, part := range m.attempt.Carried {
-		p.Spreading[part.Family()] = cmp.Or(p.facts.Spreading[part.Family()], p.sinceFor(m, part))
+		p.Spreading[part.Family()] = cmp.Or(p.observed.Spreading[part.Family()], p.sinceFor(m, part))
 	}
 }
 

@@ -19,7 +19,7 @@ func (p *Plan) StillGranted(v *fleet.View) (attempts []fleet.Attempt) {
 	for _, attempt := range p.Grant {
 		planned[attempt.ID] = attempt
 	}
-	for _, attempt := range New(v, p.facts).Grant {
+	for _, attempt := range New(v, p.observed).Grant {
 		if reflect.DeepEqual(attempt, planned[attempt.ID]) {
 			attempts = append(attempts, attempt)
 		}

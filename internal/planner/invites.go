@@ -36,10 +36,10 @@ func (p *Plan) addStopsOfInvites(verdicts map[fleet.Change]*Verdict) {
 // planForInvites returns a plan that can only find stops. It has one machine for each invite that can still be used.
 // That machine's Name is the invite's id.
 func (p *Plan) planForInvites() *Plan {
-	future := emptyPlan(p.view, p.facts)
+	future := emptyPlan(p.view, p.observed)
 	for _, invite := range p.view.Invites() {
 		next := &fleet.Member{Name: invite.ID(), Role: fleet.RoleLearner, Labels: invite.Labels}
-		isUsable := invite.Active(p.facts.Now) && invite.Used < invite.Uses
+		isUsable := invite.Active(p.observed.Now) && invite.Used < invite.Uses
 		if isUsable && p.rollout.NewestFor(next) != nil {
 			future.include(future.listingOf(next))
 		}

@@ -17,12 +17,12 @@ import (
 )
 
 // This file has what the world's leader does besides the plan, as the packages rollout and provision would:
-// it gathers the facts, watches the time of attempts, and asks the helper.
+// it gathers the observations, watches the time of attempts, and asks the helper.
 
 func (w *world) since(at int64) time.Duration { return time.Duration(w.now-at) * time.Second }
 
-func (w *world) facts() planner.Facts {
-	facts := planner.Facts{
+func (w *world) observe() planner.Observations {
+	observed := planner.Observations{
 		Leader: w.leader, Now: w.now, Helper: w.leaderHasHelper(), Age: w.since(max(w.pushedAt, w.electedAt)),
 		Spreading: w.spreading, Contacts: make(map[string]planner.Contact, len(w.hosts)),
 		Silent: map[string]time.Duration{}, StaleEpoch: map[string]bool{}, Clones: map[string]bool{},
@@ -33,36 +33,36 @@ func (w *world) facts() planner.Facts {
 	for _, h := range w.hosts {
 		if h.thinLink && h.downloadTime() >= planner.LongDownload {
 			link.Machines++
-			facts.Sites = []downloads.Wait{link}
+			observed.Sites = []downloads.Wait{link}
 		}
 		if h.unheard {
-			facts.Unheard[h.id] = true
+			observed.Unheard[h.id] = true
 		}
 		if !h.away {
-			facts.Contacts[h.id] = w.contactWith(h)
+			observed.Contacts[h.id] = w.contactWith(h)
 			continue
 		}
 
-		facts.Settling = w.now-w.electedAt <= 2*tickSeconds
+		observed.Settling = w.now-w.electedAt <= 2*tickSeconds
 		if h.voter && h.absence == "" {
-			facts.LostVoters = with(facts.LostVoters, h.id, true)
+			observed.LostVoters = with(observed.LostVoters, h.id, true)
 		}
 		if h.attempt != 0 {
-			facts.Silent[h.id] = time.Minute
+			observed.Silent[h.id] = time.Minute
 		}
 		switch h.absence {
 		case "clone":
-			facts.Clones[h.id] = true
+			observed.Clones[h.id] = true
 		case "stale":
-			facts.StaleEpoch[h.id] = true
+			observed.StaleEpoch[h.id] = true
 		case "deaf":
-			facts.Contacts[h.id] = planner.Contact{Problem: "it does not follow this leader", StaleEpoch: true}
+			observed.Contacts[h.id] = planner.Contact{Problem: "it does not follow this leader", StaleEpoch: true}
 		}
 	}
 
-	facts.Contacts[bystander] = planner.Contact{Answers: true}
-	w.noteInputs(facts)
-	return facts
+	observed.Contacts[bystander] = planner.Contact{Answers: true}
+	w.noteInputs(observed)
+	return observed
 }
 
 func (w *world) contactWith(h *host) planner.Contact {
@@ -98,13 +98,13 @@ func (w *world) contactWith(h *host) planner.Contact {
 }
 
 // noteInputs adds the planner's inputs that are set to w.seen.
-func (w *world) noteInputs(facts planner.Facts) {
+func (w *world) noteInputs(observed planner.Observations) {
 	if w.seen == nil || w.now%(8*tickSeconds) != 0 { // A sample is enough, and reflection is slow.
 		return
 	}
 
-	inputs := []any{facts, w.pushes[len(w.pushes)-1].policy}
-	for _, contact := range facts.Contacts {
+	inputs := []any{observed, w.pushes[len(w.pushes)-1].policy}
+	for _, contact := range observed.Contacts {
 		inputs = append(inputs, contact)
 	}
 	for _, input := range inputs {

@@ -95,7 +95,7 @@ func (o *operator) take(step string) {
 			o.happenTo(o.troubled, words[1])
 		}
 	case "impatient":
-		changes := planner.New(o.state.View(), o.facts()).Changes()
+		changes := planner.New(o.state.View(), o.observe()).Changes()
 		offersHold := func(v planner.Verdict) bool { return v.Hold != "" && v.Resume == "" }
 		if at := slices.IndexFunc(changes, offersHold); at >= 0 {
 			o.enter(strings.TrimPrefix(changes[at].Hold, "pacectl "))

@@ -152,7 +152,7 @@ func (p *Plan) staysBehind(m *machine, found finding) bool {
 		return false
 	}
 
-	connectedAt := p.facts.Now - int64(m.Connected.Seconds())
+	connectedAt := p.observed.Now - int64(m.Connected.Seconds())
 	missed := 0
 	for i := range p.rollout.Pushes { // They are listed newest first, and a serial is a Unix time.
 		push := &p.rollout.Pushes[i]

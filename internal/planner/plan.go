@@ -55,9 +55,8 @@ const (
 	VoterPatience = time.Minute
 )
 
-// Facts is what the leader knows besides the replicated state.
-// It has nothing to do with the facts that a machine reports, such as facts.os.
-type Facts struct {
+// Observations are what the leader knows besides the replicated state.
+type Observations struct {
 	Leader   string             // id; empty if this node does not lead
 	Now      int64              // Unix seconds
 	Helper   bool               // the leader delivers files from a helper program, which apply may read
@@ -94,7 +93,7 @@ type Contact struct {
 	InUse      bool          // somebody's work would keep it from rebooting
 	Connected  time.Duration // for how long
 	Has        fleet.Bundle  // it has downloaded this bundle, and is ready to apply it
-	Site       string        // the name of its site; see Facts.Sites
+	Site       string        // the name of its site; see Observations.Sites
 	Problem    string        // why its last probe, download or start failed
 	BackingOff bool          // it is too early to retry after Problem
 	StaleEpoch bool          // Problem is that it keeps refusing this leader, as after a recovery
@@ -127,9 +126,9 @@ type Step struct {
 type Plan struct {
 	Step
 
-	view    *fleet.View
-	rollout *fleet.Rollout // nil if nothing was pushed
-	facts   Facts
+	view     *fleet.View
+	rollout  *fleet.Rollout // nil if nothing was pushed
+	observed Observations
 
 	roster   []listing  // all members; nil in a plan from a Basis
 	machines []*machine // the voters, and the learners that may need an attempt or have one; sorted by id
@@ -190,8 +189,8 @@ const (
 func (m *machine) isLearner() bool { return m.Role == fleet.RoleLearner }
 
 // New plans the next step.
-func New(v *fleet.View, facts Facts) *Plan {
-	p := emptyPlan(v, facts)
+func New(v *fleet.View, observed Observations) *Plan {
+	p := emptyPlan(v, observed)
 	if p.rollout == nil {
 		return p
 	}
@@ -211,8 +210,8 @@ func New(v *fleet.View, facts Facts) *Plan {
 	return p
 }
 
-func emptyPlan(v *fleet.View, facts Facts) *Plan {
-	p := &Plan{view: v, rollout: v.Rollout(), facts: facts, byID: map[string]*machine{}}
+func emptyPlan(v *fleet.View, observed Observations) *Plan {
+	p := &Plan{view: v, rollout: v.Rollout(), observed: observed, byID: map[string]*machine{}}
 	p.stages = stages{orders: map[int]int{}, members: map[int]*fleet.Stages{}, barriers: map[barrierKey]*barrier{}}
 	return p
 }
@@ -220,8 +219,8 @@ func emptyPlan(v *fleet.View, facts Facts) *Plan {
 // View returns the state that the plan is for.
 func (p *Plan) View() *fleet.View { return p.view }
 
-// Facts returns the facts that the plan is for.
-func (p *Plan) Facts() Facts { return p.facts }
+// Observations returns the observations that the plan is for.
+func (p *Plan) Observations() Observations { return p.observed }
 
 // survey fills p.machines with the machines that need a closer look. In a large fleet, those are usually few.
 // It also counts the online machines of each pool and tier. The gate lets half of them be busy at once.
@@ -236,7 +235,7 @@ func (p *Plan) survey() {
 
 		deployment := &member.Deployment
 		newest := listed.newest
-		contact := p.facts.Contacts[member.ID]
+		contact := p.observed.Contacts[member.ID]
 		isOnline := contact.Answers || deployment.State == fleet.AttemptRunning
 		if isOnline {
 			p.online++
@@ -256,7 +255,7 @@ func (p *Plan) survey() {
 func (p *Plan) include(listed listing) {
 	if !isOnTarget(listed.Member, listed.newest) || listed.Role != fleet.RoleLearner {
 		m := &machine{Member: listed.Member, place: listed.place, group: listed.group, newest: listed.newest}
-		m.Contact = p.facts.Contacts[m.ID]
+		m.Contact = p.observed.Contacts[m.ID]
 		m.pending = p.view.Pending(m.Member)
 		p.machines = append(p.machines, m)
 		p.byID[m.ID] = m
@@ -287,9 +286,9 @@ func (p *Plan) Basis() *Basis {
 }
 
 // For returns a plan that can only describe one member, without a look at the others.
-// facts need only cover that member.
-func (b *Basis) For(member *fleet.Member, facts Facts) *Plan {
-	p := emptyPlan(b.View, facts)
+// observed need only cover that member.
+func (b *Basis) For(member *fleet.Member, observed Observations) *Plan {
+	p := emptyPlan(b.View, observed)
 	p.evidence = b.evidence
 	p.stops = b.stops
 	p.basisBarriers = b.barriers
@@ -392,7 +391,7 @@ func (p *Plan) needsHelper(m *machine) bool {
 	switch {
 	case m.attempt.Adopt:
 		return false
-	case p.facts.awaitsHelper(m.Member):
+	case p.observed.awaitsHelper(m.Member):
 		return !p.keepsLastAnswer(m) || slices.ContainsFunc(m.attempt.Carried, isApplyCommand)
 	}
 	return p.awaitsRenewal(m)
@@ -404,11 +403,11 @@ func (p *Plan) needsHelper(m *machine) bool {
 func (p *Plan) keepsLastAnswer(m *machine) bool {
 	deployment := &m.Deployment
 	provision := &m.Provision
-	if !p.facts.awaitsHelper(m.Member) || deployment.Upgrade != "" {
+	if !p.observed.awaitsHelper(m.Member) || deployment.Upgrade != "" {
 		return false
 	}
 
-	helperFails := !p.facts.HelperUsable || (m.delivery() == queue.StateBackingOff && queue.HasFailed(*provision))
+	helperFails := !p.observed.HelperUsable || (m.delivery() == queue.StateBackingOff && queue.HasFailed(*provision))
 	fitsLabels := provision.ConfigDigest != "" && m.Relabeled <= provision.HelperRevision
 	return helperFails && fitsLabels && deployment.Push != 0 && !deployment.HasUntestedAnswer()
 }
@@ -429,7 +428,7 @@ func (p *Plan) helperIsSlow(m *machine) bool {
 	hasNewChange := hasBundle && slices.ContainsFunc(deployment.Pending, m.carries)
 	// The helper must run again if its answer has expired since its last job. Both values are revisions of the state.
 	asksAgain := deployment.AnswerExpired > m.Provision.TriedHelperRevision
-	return !hasNewChange && !asksAgain && p.facts.Age > helperWait
+	return !hasNewChange && !asksAgain && p.observed.Age > helperWait
 }
 
 // awaitsHelper reports whether m lacks the files from the helper program, which apply may read.
@@ -439,7 +438,7 @@ func (p *Plan) helperIsSlow(m *machine) bool {
 // and HelperRevision as of its last delivered answer.
 //
 // Any other job may fail, as a renewal does while the CA is down. The last answer then stays good.
-func (f Facts) awaitsHelper(m *fleet.Member) bool {
+func (f Observations) awaitsHelper(m *fleet.Member) bool {
 	provision := &m.Provision
 	switch {
 	case !f.Helper:

@@ -79,7 +79,7 @@ func TestRandomSequences(t *testing.T) {
 	if first != 0 || count < usualSequences {
 		return
 	}
-	for _, inputs := range []any{planner.Facts{}, planner.Contact{}, fleet.Policy{}} {
+	for _, inputs := range []any{planner.Observations{}, planner.Contact{}, fleet.Policy{}} {
 		for name := range fieldsOf(inputs) {
 			if !start.seen[name] {
 				t.Errorf("no sequence sets %s", name)

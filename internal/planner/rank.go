@@ -84,7 +84,7 @@ func (p *Plan) compare(a, b *machine) int {
 		prefer(func(m *machine) bool { return m.attempt.Retries == 0 }), // The attempt is not a retry.
 		// If a machine that is broken already goes first, a second bad push breaks no second machine.
 		prefer(p.isBrokenByChange),
-		prefer(func(m *machine) bool { return m.ID != p.facts.Leader }), // Its restart causes an election.
+		prefer(func(m *machine) bool { return m.ID != p.observed.Leader }), // Its restart causes an election.
 		// Any other failure is probably the machine's own. As a canary, that machine would stop each good change.
 		prefer(func(m *machine) bool { return len(m.Deployment.FailedWith) == 0 && !p.isBlamed(m) }),
 		// A bad certificate should not count against a change.

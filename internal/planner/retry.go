@@ -100,7 +100,7 @@ func (p *Plan) timingOf(m *machine) timing {
 func (p *Plan) scheduled(m *machine) (due bool, retries int) {
 	deployment := &m.Deployment
 	// Use the absolute difference. Otherwise a clock that has jumped back would delay the retry by that jump.
-	waited := time.Duration(max(p.facts.Now-deployment.Ended, deployment.Ended-p.facts.Now)) * time.Second
+	waited := time.Duration(max(p.observed.Now-deployment.Ended, deployment.Ended-p.observed.Now)) * time.Second
 
 	position := deployment.Retries
 	if deployment.State.Failed() {

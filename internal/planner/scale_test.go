@@ -241,10 +241,10 @@ func BenchmarkStep(b *testing.B) {
 			w.tick(true)
 		}
 
-		facts := w.facts()
+		observed := w.observe()
 		return func() time.Duration {
 			began := time.Now()
-			planner.FoldStops(planner.New(w.state.View(), facts).Changes())
+			planner.FoldStops(planner.New(w.state.View(), observed).Changes())
 			return time.Since(began)
 		}
 	}

@@ -73,7 +73,7 @@ func (p *Plan) timeDownloads() {
 		}
 	}
 
-	for peers, usual := range p.facts.Usual {
+	for peers, usual := range p.observed.Usual {
 		if p.rollout.Push(peers.Push) != nil {
 			p.Usual[peers] = usual
 		}

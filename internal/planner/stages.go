@@ -186,7 +186,7 @@ func (p *Plan) busyStageBefore(m *machine) *barrier {
 // stuckStages returns the stages after b that are empty, or have a group in which no machine can start b's push.
 // Other changes are skipped one stage at a time, because a password that skips its database takes the site down.
 func (p *Plan) stuckStages(b *barrier, members *fleet.Stages) (stuck []int) {
-	if b.change.Kind != fleet.OfPush || p.facts.Settling {
+	if b.change.Kind != fleet.OfPush || p.observed.Settling {
 		return nil
 	}
 	canStart := func(member *fleet.Member) bool {

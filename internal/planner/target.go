@@ -125,7 +125,7 @@ func (p *Plan) canDoWithout(m *machine, c fleet.Change) bool {
 		// So m needs the helper's earlier files, and its labels must not have changed since it got those files.
 		hasFiles := m.Provision.ConfigDigest != ""
 		sameLabels := m.Relabeled <= m.Provision.HelperRevision
-		usesHelper := p.facts.Helper
+		usesHelper := p.observed.Helper
 		return (hasFiles && sameLabels) || !usesHelper
 	}
 	return false // A machine never accepts an earlier label again, and deletes a removed secret at once.

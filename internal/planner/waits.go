@@ -178,7 +178,7 @@ func (p *Plan) waitForQuorum() wait {
 	if other := cmp.Or(p.busyVoter, p.absentVoter); other != nil {
 		return wait{behindVoter, other}
 	}
-	if p.facts.Settling {
+	if p.observed.Settling {
 		return wait{reason: newLeader}
 	}
 	return wait{}

@@ -337,17 +337,18 @@ func (w *world) tick(prompt bool) (moves bool) {
 	overdue := w.overdue()
 	w.report(overdue)
 
-	w.plan = planner.New(w.state.View(), w.facts())
+	w.plan = planner.New(w.state.View(), w.observe())
 	w.checkBasis()
 	w.checkWaits()
 	w.noteStops()
-	if facts := w.plan.Facts(); len(facts.Sites)+len(facts.Silent) > 0 { // These delays are over by the time of rest.
+	if observed := w.plan.Observations(); len(observed.Sites)+len(observed.Silent) > 0 {
+		// These delays are over by the time of rest.
 		w.checkAdvice()
 	}
 	w.checkPlaces()
 	w.spreading, w.usual = w.plan.Spreading, w.plan.Usual
 	downloads := w.stepDownloads()
-	moves = len(reports)+len(overdue) > 0 || downloads || w.plan.Facts().Settling
+	moves = len(reports)+len(overdue) > 0 || downloads || w.plan.Observations().Settling
 	if len(w.plan.Grant) > 0 {
 		w.commit(fleet.Grant{Attempts: w.plan.Grant, PlanRevision: w.state.View().Revision()})
 		w.noteGoingAhead()

@@ -242,13 +242,13 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 	}
 }
 
-// facts returns the planner's input. complete is false just after a push, while machines have yet to answer.
-func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
+// observe returns the planner's input. complete is false just after a push, while machines have yet to answer.
+func (l *leader) observe(v *fleet.View) (observed planner.Observations, complete bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	now := time.Now()
-	facts = planner.Facts{
+	observed = planner.Observations{
 		Leader:       l.node.ID(),
 		Now:          now.Unix(),
 		Helper:       l.node.UsesHelper(),
@@ -268,7 +268,7 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 	if v.Recovered() {
 		for m := range v.ReadMembers() {
 			if l.isUnheardLocked(v, m) {
-				facts.Unheard[m.ID] = true
+				observed.Unheard[m.ID] = true
 			}
 		}
 	}
@@ -281,29 +281,29 @@ func (l *leader) facts(v *fleet.View) (facts planner.Facts, complete bool) {
 		if t := c.attempt; t != nil {
 			silence := now.Sub(t.heard)
 			if !connected || silence > agent.Heartbeat+probeTimeout {
-				facts.Silent[id] = max(t.silenceTimeout()-silence, time.Second)
+				observed.Silent[id] = max(t.silenceTimeout()-silence, time.Second)
 			}
 		}
 		if !connected {
 			continue
 		}
-		facts.Contacts[id] = c.describe(now, l.tracker.Status(now, id, c.site))
+		observed.Contacts[id] = c.describe(now, l.tracker.Status(now, id, c.site))
 
 		answerExpected := c.failures == 0 && c.attempt == nil
 		if c.answers {
 			answering++
-		} else if answerExpected && facts.Age < 2*probeTimeout {
+		} else if answerExpected && observed.Age < 2*probeTimeout {
 			complete = false
 		}
 	}
 
-	// While the facts are settling, a machine that looks offline may only be slow to answer. No voter starts then.
+	// While Settling is set, a machine that looks offline may only be slow to answer. No voter starts then.
 	awaitsReconnects := answering < v.Len() && now.Sub(l.since) < settleTime
-	facts.Settling = !complete || awaitsReconnects
-	return facts, complete
+	observed.Settling = !complete || awaitsReconnects
+	return observed, complete
 }
 
-// lostVotersLocked returns planner.Facts.LostVoters.
+// lostVotersLocked returns planner.Observations.LostVoters.
 func (l *leader) lostVotersLocked(v *fleet.View) map[string]bool {
 	lost := map[string]bool{}
 	for _, voter := range v.Voters() {
@@ -315,22 +315,22 @@ func (l *leader) lostVotersLocked(v *fleet.View) map[string]bool {
 	return lost
 }
 
-// addFactsOf adds what the leader knows about one machine's state.
-// It is a cheap replacement for facts, where only that machine's status is needed.
-func (l *leader) addFactsOf(v *fleet.View, m *fleet.Member, facts *planner.Facts) {
+// observeMachine adds what the leader knows about one machine's state.
+// It is a cheap replacement for observe, where only that machine's status is needed.
+func (l *leader) observeMachine(v *fleet.View, m *fleet.Member, observed *planner.Observations) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	now := time.Now()
 	id := m.ID
 	c := l.contacts[id]
-	facts.Leader = l.node.ID()
-	facts.Age = now.Sub(l.pushed)
+	observed.Leader = l.node.ID()
+	observed.Age = now.Sub(l.pushed)
 	if l.isUnheardLocked(v, m) {
-		facts.Unheard = map[string]bool{id: true}
+		observed.Unheard = map[string]bool{id: true}
 	}
 	if c != nil && l.node.Connected(id) {
-		facts.Contacts = map[string]planner.Contact{id: c.describe(now, l.tracker.Status(now, id, c.site))}
+		observed.Contacts = map[string]planner.Contact{id: c.describe(now, l.tracker.Status(now, id, c.site))}
 	}
 }
 

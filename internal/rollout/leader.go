@@ -26,7 +26,6 @@ const (
 
 // leader drives the rollout for one term of leadership. It works in steps. Each step probes machines, which means
 // asking for their state, and commits their results. It then asks package planner what to do, and grants attempts.
-// "Facts" here are planner.Facts: what the leader has heard from the machines, and keeps only in memory.
 type leader struct {
 	*Service
 	since   time.Time // when the term began
@@ -123,11 +122,11 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		return l.updateHolds(ctx) // Before the first push, only holds need work. Busy means that one will expire.
 	}
 
-	// Take the facts first, and then commit the machines' reports. In the other order, an answer could arrive in
+	// Take the observations first, and then commit the machines' reports. In the other order, an answer could arrive in
 	// between. The plan would then count that answer, but not the failure that it reports.
 	atStart := l.node.View()
 	l.contactMachines(ctx, atStart)
-	facts, complete := l.facts(atStart)
+	observed, complete := l.observe(atStart)
 	if err := l.commitReports(ctx); err != nil {
 		return true, err
 	}
@@ -135,15 +134,15 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		return true, err
 	}
 
-	// Plan only with complete facts that are about the newest push. Otherwise leave it to the next step.
-	// The facts are incomplete just after a push, while the machines have yet to answer their probes.
+	// Plan only with complete observations that are about the newest push. Otherwise leave it to the next step.
+	// The observations are incomplete just after a push, while the machines have yet to answer their probes.
 	v := l.node.View()
 	factsOutdated := v.Rollout() == nil || v.Rollout().Newest().Bundle != atStart.Rollout().Newest().Bundle
 	if factsOutdated || !complete {
 		return true, nil
 	}
 
-	next := planner.New(v, facts)
+	next := planner.New(v, observed)
 	l.basis.Store(next.Basis()) // Describer reuses this part of the plan to show each machine's state.
 	l.mu.Lock()
 	l.spreading = next.Spreading
@@ -158,12 +157,12 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	}
 
 	if len(next.Grant) > 0 {
-		if !l.heldCanariesAnswer(ctx, v, facts) {
+		if !l.heldCanariesAnswer(ctx, v, observed) {
 			return true, nil
 		}
 		return true, l.grant(ctx, next)
 	}
-	return next.Busy || facts.Settling, l.logStops(ctx, v, changes)
+	return next.Busy || observed.Settling, l.logStops(ctx, v, changes)
 }
 
 // grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a
@@ -239,11 +238,11 @@ func (l *leader) grant(ctx context.Context, planned *planner.Plan) error {
 // The plan skips a held canary, and chooses another. But the bundle may just have broken the held canary's network.
 // If a probe fails, the next plan waits for that canary instead.
 // A canary that already failed its last probe needs no new one, because the plan knows about that.
-func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, facts planner.Facts) bool {
+func (l *leader) heldCanariesAnswer(ctx context.Context, v *fleet.View, observed planner.Observations) bool {
 	for m := range v.ReadMembers() {
 		deployment := &m.Deployment
 		heldCanary := deployment.Hold.On && deployment.IsCanary() && deployment.State == fleet.AttemptRunning
-		if !heldCanary || !facts.Contacts[m.ID].Answers {
+		if !heldCanary || !observed.Contacts[m.ID].Answers {
 			continue
 		}
 		if !l.probe(ctx, v, *m) { // no answer

@@ -39,9 +39,9 @@ type Config struct {
 	ServiceName   string   // "" = the platform's default
 	FirewallAllow []string // masked networks such as 10.0.0.0/8; empty = the system's default
 
-	// Scheduler is the host:port of the machine that a command is sent to; "" = this machine.
-	// It has nothing to do with scheduling. The specification fixes the name of the flag, --scheduler.
-	Scheduler string
+	// SendTo is the host:port of the machine that a command is sent to; "" = this machine.
+	// The specification fixes the name of its flag, --scheduler.
+	SendTo string
 
 	JSON  bool
 	Yes   bool   // --reset-identity and --purge do not ask
@@ -196,7 +196,7 @@ func (o *options) declareCommands(c *Config) {
 	o.add("yes", boolean(&c.Yes), "do not ask before a reset, a purge, or founding a separate fleet", perCommand)
 	o.oneShot("cluster-status", nil, "print the fleet's machines, settings and warnings")
 	// The specification fixes the name --scheduler. The flag only chooses the machine that gets the command.
-	o.add("scheduler=HOST[:PORT]", typed(&c.Scheduler, formation.ParseSeed),
+	o.add("scheduler=HOST[:PORT]", typed(&c.SendTo, formation.ParseSeed),
 		"send the command to another machine", perCommand)
 	o.add("json", boolean(&c.JSON), "print the result or error as one JSON value", perCommand)
 	o.oneShot("version", nil, "print the version")

@@ -67,7 +67,7 @@ func Parse(args []string, env func(string) (string, bool), stored func() (map[st
 func (l *loader) refuseMisplacedFlags(command string) error {
 	given := func(name string) bool { return l.config.Flags[name] != nil }
 
-	// Despite its name, --scheduler schedules nothing. It names the machine that a one-shot command is sent to.
+	// --scheduler names the machine that a one-shot command is sent to.
 	if command == "" && given("scheduler") {
 		return usageError("--scheduler needs a command to send", "add one, such as --cluster-status")
 	}

@@ -32,22 +32,22 @@ const (
 // A merge order tells all members of one fleet to join another fleet.
 // A pin names the only fleet that a machine may join, and the keys of that fleet's voters. --fleet-id sets one.
 type Record struct {
-	Format      int               `json:"format"`
-	NodeID      string            `json:"node_id"`
-	PublicKey   string            `json:"public_key"`
-	Mode        formation.Mode    `json:"mode"`
-	FleetID     string            `json:"cluster"`               // the fleet's id
-	Created     uint64            `json:"created"`               // the fleet's creation time, in Unix seconds
-	Established bool              `json:"established"`           // the fleet no longer asks to join others
-	Target      *formation.Target `json:"target,omitempty"`      // the fleet that was asked; set exactly while pending
-	Joined      *Joined           `json:"joined,omitempty"`      // nil on the machine that created the fleet
-	Rejections  []Rejection       `json:"rejections,omitempty"`  // fleets to avoid for a while
-	RevokedIn   []string          `json:"revoked_in,omitempty"`  // fleets that revoked this key
-	Remembered  []string          `json:"remembered,omitempty"`  // the voters' endpoints
-	Order       []byte            `json:"order,omitempty"`       // the signed merge order that this node obeyed
-	OldFleetID  string            `json:"old_cluster,omitempty"` // the fleet that this node left because of Order
-	ArchiveAs   string            `json:"archive_as,omitempty"`  // a former fleet's id, until its state is archived
-	Recovery    *Recovery         `json:"recovery,omitempty"`    // an unfinished recovery
+	Format      int                   `json:"format"`
+	NodeID      string                `json:"node_id"`
+	PublicKey   string                `json:"public_key"`
+	Mode        formation.Mode        `json:"mode"`
+	FleetID     string                `json:"cluster"`               // the fleet's id
+	Created     uint64                `json:"created"`               // the fleet's creation time, in Unix seconds
+	Established bool                  `json:"established"`           // the fleet no longer asks to join others
+	Target      *formation.JoinTarget `json:"target,omitempty"`      // set exactly while pending
+	Joined      *Joined               `json:"joined,omitempty"`      // nil on the machine that created the fleet
+	Rejections  []Rejection           `json:"rejections,omitempty"`  // fleets to avoid for a while
+	RevokedIn   []string              `json:"revoked_in,omitempty"`  // fleets that revoked this key
+	Remembered  []string              `json:"remembered,omitempty"`  // the voters' endpoints
+	Order       []byte                `json:"order,omitempty"`       // the signed merge order that this node obeyed
+	OldFleetID  string                `json:"old_cluster,omitempty"` // the fleet that this node left because of Order
+	ArchiveAs   string                `json:"archive_as,omitempty"`  // a former fleet's id, until its state is archived
+	Recovery    *Recovery             `json:"recovery,omitempty"`    // an unfinished recovery
 
 	// Seeds are the invite's endpoints that have a DNS name. Unlike Remembered, they stay when the voters change.
 	Seeds []string `json:"seeds,omitempty"`

@@ -94,8 +94,8 @@ func (f *Finder) discoveryStatus() api.DiscoveryStatus {
 	return out
 }
 
-// Facts fills in what pacectl doctor needs to know about beacons.
-func (f *Finder) Facts(out *api.NodeFacts) {
+// AddDiagnostics fills in what pacectl doctor needs to know about beacons.
+func (f *Finder) AddDiagnostics(out *api.NodeDiagnostics) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

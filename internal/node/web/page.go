@@ -46,8 +46,8 @@ type Config struct {
 type Page struct {
 	cfg      Config
 	mux      *http.ServeMux
-	tickets  secrets    // the tokens of the one-time links
-	sessions secrets    // the tokens of the signed-in browsers
+	tickets  tokenSet   // the tokens of the one-time links
+	sessions tokenSet   // the tokens of the signed-in browsers
 	cache    stateCache // the answer to /api/state, which all browser tabs share
 	queue    stateCache // the queue's part of that answer, which a large fleet builds less often
 	listing  sync.Mutex // held while the node builds a list, so that many tabs cannot make it build many at once
@@ -59,8 +59,8 @@ func New(cfg Config) *Page {
 	p := &Page{
 		cfg:      cfg,
 		mux:      http.NewServeMux(),
-		tickets:  secrets{entropy: cfg.Entropy, life: 5 * time.Minute},
-		sessions: secrets{entropy: cfg.Entropy, life: 8 * time.Hour},
+		tickets:  tokenSet{entropy: cfg.Entropy, life: 5 * time.Minute},
+		sessions: tokenSet{entropy: cfg.Entropy, life: 8 * time.Hour},
 	}
 
 	p.mux.Handle("GET /{$}", asset("index.html", "text/html"))

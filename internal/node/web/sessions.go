@@ -16,51 +16,50 @@ import (
 // `pacectl dashboard` prints a link with a ticket, which is a token that works once.
 // The browser exchanges the ticket for a session's token, and sends that token with its later requests.
 
-// maxSecrets limits the tickets, and also the sessions. At the limit, a new one replaces the oldest.
-const maxSecrets = 32
+// maxTokens limits the tickets, and also the sessions. At the limit, a new one replaces the oldest.
+const maxTokens = 32
 
-// secrets is a set of random tokens that expire: either the tickets or the sessions. It lives in memory only.
-// It has nothing to do with the fleet's secrets.
-type secrets struct {
+// tokenSet is a set of random tokens that expire: either the tickets or the sessions. It lives in memory only.
+type tokenSet struct {
 	entropy func([]byte)  // fills its argument with random bytes
 	life    time.Duration // how long a token is valid
 
 	mu     sync.Mutex
-	issued []secret // oldest first
+	issued []issuedToken // oldest first
 }
 
-type secret struct {
+type issuedToken struct {
 	token   string
 	expires time.Time
 }
 
-func (s *secrets) issue() string {
+func (s *tokenSet) issue() string {
 	random := make([]byte, 32)
 	s.entropy(random)
 	token := base64.RawURLEncoding.EncodeToString(random)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.issued) == maxSecrets {
+	if len(s.issued) == maxTokens {
 		s.issued = s.issued[1:]
 	}
-	s.issued = append(s.issued, secret{token: token, expires: time.Now().Add(s.life)})
+	s.issued = append(s.issued, issuedToken{token: token, expires: time.Now().Add(s.life)})
 	return token
 }
 
 // index finds the request's unexpired token, or returns -1. The caller holds s.mu.
 // Tokens travel in a header, not in a cookie. A browser sends a cookie to every port of a machine, so any other web
 // server on that machine would get the token.
-func (s *secrets) index(r *http.Request) int {
+func (s *tokenSet) index(r *http.Request) int {
 	token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
-	return slices.IndexFunc(s.issued, func(known secret) bool {
+	return slices.IndexFunc(s.issued, func(known issuedToken) bool {
 		matches := subtle.ConstantTimeCompare([]byte(known.token), []byte(token)) == 1
 		return matches && time.Now().Before(known.expires)
 	})
 }
 
 // remaining returns how long the request's token stays valid, or 0.
-func (s *secrets) remaining(r *http.Request) time.Duration {
+func (s *tokenSet) remaining(r *http.Request) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := s.index(r); i >= 0 {
@@ -70,7 +69,7 @@ func (s *secrets) remaining(r *http.Request) time.Duration {
 }
 
 // revoke removes the request's token and reports whether it was valid.
-func (s *secrets) revoke(r *http.Request) bool {
+func (s *tokenSet) revoke(r *http.Request) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := s.index(r)

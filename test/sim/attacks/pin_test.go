@@ -82,8 +82,8 @@ func TestPinAppliesToTheLeaderThatALearnerNames(t *testing.T) {
 		s.UDP.Partition(sim.Around(leader))
 		refuses(s, s.Start(sim.Pin(leader.FleetID(), learner.Key())), leader, leader.Key().String())
 
-		pasted := s.Start(func(c *node.Config) { c.Settings.FleetID = learner.Status().FleetID })
-		s.Contains(pasted.Status().FleetPin, leader.FleetID(), leader.Key().String())
+		pasted := s.Start(func(c *node.Config) { c.Settings.FleetID = learner.Status().PinForOthers })
+		s.Contains(pasted.Status().OwnPin, leader.FleetID(), leader.Key().String())
 		leader.Enroll(pasted)
 		s.Now(pasted.Clears("pin-disagrees"))
 	})

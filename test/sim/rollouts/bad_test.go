@@ -34,7 +34,7 @@ func TestFailedCanaryStopsTheRollout_Quick(t *testing.T) {
 		// A voter that starts from a snapshot knows of the failure too.
 		state, err := fleet.Restore(s.leader().View().Snapshot())
 		s.Must(err)
-		s.Equal(planner.New(state.View(), planner.Facts{}).Changes()[0].Progress, planner.Stopped)
+		s.Equal(planner.New(state.View(), planner.Observations{}).Changes()[0].Progress, planner.Stopped)
 
 		// Neither a late joiner nor "pacectl apply" spreads the bad bundle. Nor does the end of a pause.
 		s.add()

@@ -19,8 +19,9 @@ func TestRequestsBetweenTwoModes(t *testing.T) {
 		b.Start(s.At("node.move.closed.after", func() {
 			none, self := api.None{}, api.MachineRef{ID: b.ID()}
 			for _, request := range []api.Request{
-				api.GetNode.With(none), api.GetOverview.With(none), api.GetFacts.With(none), api.GetAudit.With(none),
-				api.ListStale.With(api.StaleRequest{}), api.GetBackupPart.With(api.BackupRequest{}),
+				api.GetNode.With(none), api.GetOverview.With(none), api.GetDiagnostics.With(none),
+				api.GetAudit.With(none), api.ListStale.With(api.StaleRequest{}),
+				api.GetBackupPart.With(api.BackupRequest{}),
 				api.PreviewRecovery.With(none), api.ListQueue.With(none), api.ShowQueue.With(self),
 				api.Resume.With(api.ResumeRequest{}), api.Reapply.With(api.ApplyRequest{ID: self.ID}),
 			} {
