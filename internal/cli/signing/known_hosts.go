@@ -32,7 +32,7 @@ func KnownFleet(s *session.Session) (*session.Fleet, error) {
 // This machine's own node must only keep to the claim that has chosen the saved key.
 func CheckViaHost(s *session.Session, claimed string) error {
 	if s.KeyFleetID != "" && claimed != s.KeyFleetID {
-		return ui.Refusal("other-fleet", "It may be hacked. To see its fleet, run: pacectl node",
+		return ui.Refusal(api.CodeOtherFleet, "It may be hacked. To see its fleet, run: pacectl node",
 			"this machine was in fleet %s, and now claims to be in fleet %s", s.KeyFleetID, display.Word(claimed))
 	}
 	if s.Via.Host == "" {
