@@ -137,8 +137,7 @@ func (b *Board) log(state *conditionState) {
 
 	attrs := []any{"event", event, "id", state.condition.ID, "severity", state.condition.Severity.String()}
 	if state.raised {
-		attrs = append(attrs, "detail", display.Sentence(state.detail),
-			"remedy", suggest.OnMachine(state.runOn, state.remedy))
+		attrs = append(attrs, "detail", display.Sentence(state.detail), "remedy", state.loggedRemedy())
 	}
 	if state.unlogged > 1 {
 		attrs = append(attrs, "count", state.unlogged)
@@ -175,9 +174,17 @@ func (state *conditionState) message() string {
 	case !state.raised:
 		return "Resolved: " + strings.ReplaceAll(state.condition.ID, "-", " ")
 	case state.remedy != "":
-		return display.Sentence(state.detail) + ". Next step: " + suggest.OnMachine(state.runOn, state.remedy)
+		return display.Sentence(state.detail) + ". Next step: " + state.loggedRemedy()
 	}
 	return display.Sentence(state.detail)
+}
+
+// loggedRemedy returns the remedy for a reader of this machine's log, whose account may need sudo for pacectl.
+func (state *conditionState) loggedRemedy() string {
+	if state.runOn == "" && strings.HasPrefix(state.remedy, "pacectl ") {
+		return suggest.Advice("sudo " + state.remedy)
+	}
+	return suggest.OnMachine(state.runOn, state.remedy)
 }
 
 // logLater logs a condition's state after wait, if the rate limit has kept a raise or a clear out of the log.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pace-node/internal/util/suggest"
 )
 
 func TestFlappingIsRateLimitedAndTheFinalStateIsLogged(t *testing.T) {
@@ -31,6 +33,22 @@ func TestFlappingIsRateLimitedAndTheFinalStateIsLogged(t *testing.T) {
 				t.Errorf("raised is %v, and the log is:\n%s", final, &log)
 			}
 		})
+	}
+}
+
+func TestLoggedRemedyWorksFromAnOrdinaryAccount(t *testing.T) {
+	for _, c := range []struct{ runOn, remedy, want string }{
+		{"", "pacectl approve", "sudo pacectl approve"},
+		{"", "sudo pacectl doctor", "sudo pacectl doctor"},
+		{"", "df -h /var", "df -h /var"},
+		{"your workstation", "pacectl status", "pacectl status"},
+	} {
+		var log strings.Builder
+		b := NewBoard(slog.New(slog.NewTextHandler(&log, nil)))
+		b.RaiseOn(JoinFailing, "detail", c.runOn, c.remedy)
+		if !strings.Contains(log.String(), ": "+suggest.Advice(c.want)) {
+			t.Errorf("want %q in %s", c.want, &log)
+		}
 	}
 }
 
