@@ -29,6 +29,7 @@ func LoadKey(out *ui.Console, file string) (ssh.Signer, error) {
 // missingKeyHint puts the existing key first, because machines refuse a new key until an administrator trusts it.
 const missingKeyHint = "Name a key that the machines trust, with --key=FILE. " +
 	"If you set up the fleet with pacectl init, repeat this command on that computer, without sudo. " +
+	`If you chose the key with "sudo pacectl use", repeat this command on that machine, with sudo. ` +
 	`If the fleet has no signing key yet, see "pacectl init --help", or without ssh, "pacectl trust --help".`
 
 const loginKeyWarning = "this is your ssh login key, so any host that you reach with ssh -A could sign with it. " +
