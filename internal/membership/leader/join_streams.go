@@ -19,12 +19,14 @@ type stream struct {
 	end    chan ending
 }
 
-// ending says how a stream ends: with a signed outcome, or with an error. If both are zero, the stream just closes, as
-// for an expired request.
+// ending says how a stream ends: with a signed outcome, with an error, or as noAnswer.
 type ending struct {
 	outcome wire.JoinState
 	err     error
 }
+
+// noAnswer just closes a stream, as for an expired request.
+var noAnswer = ending{}
 
 // Request answers a join request. If the machine must wait, it blocks and also sends the later answers.
 func (j *Joins) Request(ctx context.Context, r enrollment.Request, send func(wire.EnrollAnswer) error) error {
@@ -78,8 +80,13 @@ func (j *Joins) submit(
 func (j *Joins) carryOut(ctx context.Context, r enrollment.Request, decision enrollment.Result) wire.EnrollAnswer {
 	answer := wire.EnrollAnswer{Outcome: decision.Outcome}
 	if decision.AddMember {
+		by := byOperator
+		if decision.Auto {
+			by = byAutoApprove
+		}
+
 		answer.Outcome = wire.JoinApproved
-		if err := j.addMember(ctx, r.Row(), decision.Auto); err != nil {
+		if err := j.addMember(ctx, r.Row(), by); err != nil {
 			j.warnNotSaved(err)
 			answer.Outcome = wire.JoinPending
 		}
@@ -129,9 +136,10 @@ func (j *Joins) end(id enrollment.RowID, e ending) {
 	}
 }
 
-func (j *Joins) endAll(err error) {
+// endAll ends the streams of all requests. The caller holds the lock.
+func (j *Joins) endAll(e ending) {
 	for id := range j.streams {
-		j.end(id, ending{err: err})
+		j.end(id, e)
 	}
 }
 
