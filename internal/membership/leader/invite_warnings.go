@@ -58,7 +58,9 @@ type refusedUse struct {
 // noteRefusedUse makes status warn. The invite must be genuine, or any stranger could cause that warning.
 func (s *Service) noteRefusedUse(r api.InviteUse) {
 	if term := s.Current(); term != nil {
-		term.refusedUses.Store(r.Hash, refusedUse{key: r.Key, at: time.Now()})
+		term.mu.Lock()
+		defer term.mu.Unlock()
+		term.refusedUses[r.Hash] = refusedUse{key: r.Key, at: time.Now()}
 	}
 }
 
@@ -101,8 +103,10 @@ func (t *Term) TooOldToJoin() (invites []string) {
 // hasFailingJoin reports whether a machine has recently failed to join with an invite, and has not joined since.
 func (t *Term) hasFailingJoin(inv fleet.Invite) bool {
 	const recently = 5 * time.Minute // A machine retries every minute.
-	stored, _ := t.refusedUses.Load(inv.Hash)
-	use, found := stored.(refusedUse)
+
+	t.mu.Lock()
+	use, found := t.refusedUses[inv.Hash]
+	t.mu.Unlock()
 	if !found || time.Since(use.at) >= recently {
 		return false
 	}

@@ -44,6 +44,18 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 		return answer, wire.NewError(wire.CodeRevoked, fmt.Sprint(revision), api.ResetHint)
 	}
 
+	refused, err := s.tryInvite(ctx, status, key, r)
+	if err != nil {
+		return answer, err
+	}
+	answer.Refused = refused
+	return answer, nil
+}
+
+// tryInvite asks the leader to approve key with the request's invite. refused says why the invite is refused, and is
+// "" if the key is approved. An error means that a retry may succeed.
+func (s *Service) tryInvite(ctx context.Context, status *membership.Status, key identity.PublicKey,
+	r wire.RedeemRequest) (refused string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 
@@ -60,25 +72,22 @@ func (s *Service) Redeem(ctx context.Context, key identity.PublicKey, r wire.Red
 	}
 	if trial.Changed == 0 {
 		// The invite is refused, or this machine is approved already. In the second case, trial.Err is empty.
-		answer.Refused = trial.Err
-		return answer, nil
+		return trial.Err, nil
 	}
 	// The id must be derived from the key, so that a new machine cannot choose its own id.
 	if refusal := enrollment.CheckID(r.ID, key); refusal != nil {
-		answer.Refused = refusal.Text
-		return answer, nil
+		return refusal.Text, nil
 	}
 	if status.Fleet.IsFull() { // Spend no use on a machine that cannot join.
-		return answer, enrollment.FleetFullError()
+		return "", enrollment.FleetFullError()
 	}
 
 	// Ask sends the request to the leader. A refusal by the leader is final, so it goes into the answer.
-	err := s.Ask(ctx, use)
+	err = s.Ask(ctx, use)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
-		answer.Refused = refusal.Text
-		err = nil
+		return refusal.Text, nil
 	}
-	return answer, err
+	return "", err
 }
 
 // listNotVoters tells a new machine which keys in its invite no longer belong to voters.
