@@ -168,7 +168,7 @@ func (s *Service) save(c confirmation, signers, hints []string, allow func(saved
 		return err
 	}
 
-	s.noteProblem(nil)
+	s.clearProblem()
 	s.manager.Env.Log.Warn("An operator has confirmed which voter this machine follows",
 		"event", "confirmation-accepted",
 		"key", c.Key, "signer", c.Signer, "serial", c.Serial)

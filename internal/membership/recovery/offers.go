@@ -24,21 +24,61 @@ import (
 // maxFetches is how many confirmations are fetched at once. Each comes with a signer list of up to 2 MiB.
 const maxFetches = 4
 
-// Greeted is called after each Hello. It never blocks.
-func (s *Service) Greeted(session *transport.Session) {
-	if !s.offersAnother(session) && !s.isFormerVoter(session) {
-		return
-	}
+// offerQueue has the sessions whose Hello needs an action. It is safe for concurrent use.
+type offerQueue struct {
+	added async.Signal // fires when a session is added to fresh
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if again, handled := s.offers[session]; handled {
+	mu       sync.Mutex
+	sessions map[*transport.Session]async.Signal // a signal fires when another Hello arrives on its session
+	fresh    []*transport.Session                // the sessions that no goroutine handles yet
+}
+
+func newOfferQueue() *offerQueue {
+	return &offerQueue{added: make(async.Signal, 1), sessions: map[*transport.Session]async.Signal{}}
+}
+
+// add queues a session. If the session is queued already, add fires its signal.
+func (q *offerQueue) add(session *transport.Session) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if again, queued := q.sessions[session]; queued {
 		again.Send()
 		return
 	}
-	s.offers[session] = make(async.Signal, 1)
-	s.fresh = append(s.fresh, session)
-	s.offered.Send()
+	q.sessions[session] = make(async.Signal, 1)
+	q.fresh = append(q.fresh, session)
+	q.added.Send()
+}
+
+// startFresh calls start for each session that no goroutine handles yet. start must not block.
+func (q *offerQueue) startFresh(start func(session *transport.Session, again async.Signal)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	for _, session := range q.fresh {
+		start(session, q.sessions[session])
+	}
+	q.fresh = nil
+}
+
+// finish removes a session, and reports whether it did. It keeps the session if another Hello has arrived meanwhile.
+func (q *offerQueue) finish(session *transport.Session) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if len(q.sessions[session]) > 0 {
+		return false
+	}
+	delete(q.sessions, session)
+	return true
+}
+
+// Greeted is called after each Hello. It never blocks.
+func (s *Service) Greeted(session *transport.Session) {
+	if s.offersAnother(session) || s.isFormerVoter(session) {
+		s.offers.add(session)
+	}
 }
 
 // offersAnother reports whether the peer has a confirmation that is not this machine's. It may be an older one.
@@ -71,14 +111,10 @@ func (s *Service) fetchOffers(ctx context.Context) {
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
 
-	for s.offered.Wait(ctx, nil) {
-		s.mu.Lock()
-		for _, session := range s.fresh {
-			again := s.offers[session]
+	for s.offers.added.Wait(ctx, nil) {
+		s.offers.startFresh(func(session *transport.Session, again async.Signal) {
 			handlers.Go(func() { s.handleOffers(ctx, session, again) })
-		}
-		s.fresh = nil
-		s.mu.Unlock()
+		})
 	}
 }
 
@@ -92,26 +128,13 @@ func (s *Service) handleOffers(ctx context.Context, session *transport.Session, 
 
 		transient := s.fetchOffer(ctx, session)
 		mustRetry := transient && session.Err() == nil
-		if !mustRetry && s.closeOffer(session) {
+		if !mustRetry && s.offers.finish(session) {
 			return
 		}
 		if !again.Wait(ctx, time.After(offerPause)) {
 			return
 		}
 	}
-}
-
-// closeOffer removes a session from s.offers, and reports whether it did. It keeps the session if another Hello has
-// arrived meanwhile.
-func (s *Service) closeOffer(session *transport.Session) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if len(s.offers[session]) > 0 {
-		return false
-	}
-	delete(s.offers, session)
-	return true
 }
 
 // fetchOffer fetches the confirmation that the session's Hello has named, and saves it if it is acceptable.

@@ -13,7 +13,6 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/membership"
 	"pace-node/internal/membership/leader"
-	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 )
 
@@ -41,12 +40,7 @@ type Service struct {
 
 	problem atomic.Pointer[string] // why this machine refused the latest offer, or has not followed yet
 
-	mu sync.Mutex
-	// offers has the sessions whose Hello needs an action. A session's signal fires when another Hello arrives on it.
-	offers  map[*transport.Session]async.Signal
-	fresh   []*transport.Session // the sessions in offers that no goroutine handles yet
-	offered async.Signal         // fires when a session is added to fresh
-
+	offers  *offerQueue
 	sources async.KeyedLock[netip.Addr] // held during a fetch from that address
 	fetches chan struct{}               // has an element for each running fetch
 }
@@ -57,11 +51,10 @@ func New(m *membership.Manager, leaderService *leader.Service, signers Signers) 
 		manager: m,
 		leader:  leaderService,
 		signers: signers,
-		offers:  map[*transport.Session]async.Signal{},
-		offered: make(async.Signal, 1),
+		offers:  newOfferQueue(),
 		fetches: make(chan struct{}, maxFetches),
 	}
-	s.noteProblem(nil)
+	s.clearProblem()
 	return s
 }
 
@@ -76,10 +69,10 @@ func (s *Service) Loop(ctx context.Context) {
 	tasks.Wait()
 }
 
+// noteProblem keeps the reason of err, which RecoveryInfo reports to other machines.
 func (s *Service) noteProblem(err error) {
-	var reason string
-	if err != nil {
-		reason = api.ClipReason(api.ReasonOf(err))
-	}
+	reason := api.ClipReason(api.ReasonOf(err))
 	s.problem.Store(&reason)
 }
+
+func (s *Service) clearProblem() { s.problem.Store(new(string)) }
