@@ -54,7 +54,7 @@ func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []
 
 // Connect returns a session with a member that is still in this fleet and recovery epoch.
 // A machine keeps its key when it moves to another fleet, but its answers then mean nothing here.
-// For a member in another fleet or recovery, Connect returns an error together with the open session.
+// For a member in another fleet, the error is an *OtherFleetError.
 func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.Session, error) {
 	session, err := m.Dial(ctx, member.Key, m.EndpointsOf(member))
 	if err != nil {
@@ -67,8 +67,24 @@ func (m *Manager) Connect(ctx context.Context, member fleet.Member) (*transport.
 	if err := m.Hello(ctx, session); err != nil { // Its last Hello may be out of date.
 		return nil, err
 	}
-	return session, m.checkHello(session)
+
+	err = m.checkHello(session)
+	switch {
+	case errors.Is(err, ErrOtherFleet):
+		return nil, &OtherFleetError{Session: session}
+	case err != nil:
+		return nil, err
+	}
+	return session, nil
 }
+
+// OtherFleetError says that Connect has reached a member that is now in another fleet. It wraps ErrOtherFleet.
+type OtherFleetError struct {
+	Session *transport.Session // stays open, unless the caller closes it
+}
+
+func (e *OtherFleetError) Error() string { return ErrOtherFleet.Error() }
+func (e *OtherFleetError) Unwrap() error { return ErrOtherFleet }
 
 // connectVoters keeps a session with every voter, so that a new leader reaches this machine at once.
 func (r *Replica) connectVoters(ctx context.Context) {
