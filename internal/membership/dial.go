@@ -52,6 +52,29 @@ func (m *Manager) Dial(ctx context.Context, key identity.PublicKey, endpoints []
 	return nil, lastErr
 }
 
+// DialFailure is why a connection to an endpoint has failed.
+type DialFailure struct {
+	Endpoint string
+	Err      error
+}
+
+func (c *peerCache) noteFailures(key identity.PublicKey, failures []DialFailure) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(failures) == 0 {
+		delete(c.failures, key)
+	} else {
+		c.failures[key] = failures
+	}
+}
+
+// DialFailures returns a failure for each endpoint, if the latest attempt to connect to a key has failed.
+func (m *Manager) DialFailures(key identity.PublicKey) []DialFailure {
+	m.peers.mu.Lock()
+	defer m.peers.mu.Unlock()
+	return m.peers.failures[key]
+}
+
 // Connect returns a session with a member that is still in this fleet and recovery epoch.
 // A machine keeps its key when it moves to another fleet, but its answers then mean nothing here.
 // For a member in another fleet, the error is an *OtherFleetError.

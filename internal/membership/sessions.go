@@ -6,12 +6,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/transport"
+	"pace-node/internal/util/async"
 )
 
 // CallTimeout limits a short request to another machine.
@@ -29,19 +31,6 @@ var (
 func (m *Manager) IsMember(key identity.PublicKey) bool {
 	_, ok := m.View().ByKey(key)
 	return ok
-}
-
-// Online reports whether a member is this machine, or has a session with it.
-// For the leader, a learner must also be following it; see followers.go.
-func (m *Manager) Online(member fleet.Member) bool {
-	session := m.Hub.ByKey(member.Key)
-	return member.ID == m.Env.ID || (session != nil && !m.isNotFollowing(session))
-}
-
-// Follows reports whether another member is online, and its last Hello named this fleet and recovery.
-func (m *Manager) Follows(member fleet.Member) bool {
-	s := m.Hub.ByKey(member.Key)
-	return s != nil && m.checkHello(s) == nil
 }
 
 // VoterSessions returns the open sessions with other voters.
@@ -104,5 +93,40 @@ func (m *Manager) closeSessions() {
 		if m.IsMember(session.Peer()) || m.KnowsFleetSecret(session) {
 			session.Close(nil)
 		}
+	}
+}
+
+// removalGrace gives a removed machine time to receive the change that removes it.
+const removalGrace = 400 * time.Millisecond
+
+// dropRemoved closes the sessions of revoked keys, and applies the limits for non-members to removed machines.
+func (m *Manager) dropRemoved(ctx context.Context) {
+	var checked *fleet.View
+	for status := range m.Watch(ctx) {
+		if checked != nil && status.Fleet.HasSameKeys(checked) {
+			continue
+		}
+		checked = status.Fleet
+
+		// List the sessions before the wait, to spare those that open during it. A machine that connects then must
+		// first get the answer that its key is revoked.
+		sessions := m.Hub.Sessions()
+		if !async.Sleep(ctx, removalGrace) {
+			return
+		}
+		for _, session := range sessions {
+			_, revoked := status.Fleet.Revoked(session.Peer())
+			// This machine gets a new Replica (its copy of the state) when its fleet or role changes. If that happened
+			// during the wait, keep the session: in another fleet, the key is not revoked.
+			if revoked && status.Replica == m.Status().Replica {
+				session.Close(nil)
+			}
+		}
+		m.Hub.Recheck() // The remaining sessions of removed machines get the limits for non-members.
+
+		m.peers.mu.Lock()
+		maps.DeleteFunc(m.peers.announced, func(key identity.PublicKey, _ string) bool { return !m.IsMember(key) })
+		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
+		m.peers.mu.Unlock()
 	}
 }
