@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -123,10 +122,6 @@ func (m *Manager) dropRemoved(ctx context.Context) {
 			}
 		}
 		m.Hub.Recheck() // The remaining sessions of removed machines get the limits for non-members.
-
-		m.peers.mu.Lock()
-		maps.DeleteFunc(m.peers.announced, func(key identity.PublicKey, _ string) bool { return !m.IsMember(key) })
-		maps.DeleteFunc(m.peers.lastSeen, func(key identity.PublicKey, _ time.Time) bool { return !m.IsMember(key) })
-		m.peers.mu.Unlock()
+		m.peers.forgetNonMembers(m.IsMember)
 	}
 }
