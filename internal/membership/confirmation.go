@@ -7,14 +7,9 @@ package membership
 // then signs a confirmation, which names birch's key. cedar saves the confirmation, and saves birch's key as its
 // VoterToFollow. cedar keeps that until it follows birch.
 //
-// Other terms in this file:
-//   - The record (rec) is this machine's membership, as saved in formation.json.
-//   - A Hello is how two nodes introduce themselves on a session. It names the sender's confirmation.
-//   - The fleet's secret is known to every member, and to every former member.
+// All of this is part of the machine's record, in formation.json.
 
 import (
-	"context"
-	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -22,20 +17,13 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/identity"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/formation"
 	"pace-node/internal/machine/statedir"
-	"pace-node/internal/transport"
 )
 
-const (
-	// maxFormerAddresses limits the saved addresses of the voters from before a recovery.
-	// The leader keeps dialing those addresses, because a former voter may return there.
-	maxFormerAddresses = 12
-	// maxVisits limits the sessions that Visit leaves open. It has room for all former addresses.
-	maxVisits = 16
-)
+// maxFormerAddresses limits the saved addresses of the voters from before a recovery.
+// The leader keeps dialing those addresses, because a former voter may return there.
+const maxFormerAddresses = 12
 
 var (
 	errMoving               = errors.New("this machine is changing its role or fleet")
@@ -150,69 +138,4 @@ func (status *Status) ConfirmationDigest() string {
 	}
 	digest := sha256.Sum256([]byte(status.Confirmation))
 	return hex.EncodeToString(digest[:16])
-}
-
-// SameRecovery reports whether a Hello names the recovery that this machine's state comes from.
-func (status *Status) SameRecovery(hello wire.Hello) bool {
-	return hello.Epoch == status.Replica.Epoch() && hello.Recovery == status.Replica.RecoveryID()
-}
-
-// KnowsFleetSecret reports whether the peer has proved in its Hello that it knows the secret of this machine's fleet.
-// Every member does, and so does every former member. That alone gives a machine no rights.
-func (m *Manager) KnowsFleetSecret(s *transport.Session) bool {
-	return m.Status().Proves(s.Peer(), s.Hello().Proof)
-}
-
-// Proof shows that this machine knows its fleet's secret. It depends on this machine's key, so no other can reuse it.
-func (status *Status) Proof() string {
-	return identity.FleetSecretProof(status.fleetSecret, status.Key)
-}
-
-// Proves reports whether proof is the Proof of a machine that has this key, and is in this machine's fleet.
-func (status *Status) Proves(key identity.PublicKey, proof string) bool {
-	return status.InFleet() && hmac.Equal([]byte(proof), []byte(identity.FleetSecretProof(status.fleetSecret, key)))
-}
-
-// Greet exchanges a Hello with the machine that has the key, on the open session or else at one of the endpoints.
-// Each machine then knows whether the other has a confirmation to show.
-func (m *Manager) Greet(ctx context.Context, key identity.PublicKey, endpoints ...string) (*transport.Session, error) {
-	session := m.Hub.ByKey(key)
-	if session == nil {
-		return m.Dial(ctx, key, endpoints)
-	}
-
-	err := m.Hello(ctx, session)
-	if err != nil {
-		session.Suspect() // Ping the other machine, and close the session if it does not respond.
-	}
-	return session, err
-}
-
-// Visit exchanges a Hello with a machine that claims to be in this fleet, but may be no member, such as a former voter.
-// It ignores a failure, because the caller tries again later.
-//
-// m.Hub never closes a session that this machine has dialed, and whoever answers may show a new key each time. So
-// Visit must limit those sessions itself. It closes a session with a stranger at once. Of the sessions with
-// non-members that know the fleet's secret, it keeps the newest maxVisits.
-func (m *Manager) Visit(ctx context.Context, key identity.PublicKey, endpoint string) {
-	// IsMember alone is not enough: a machine that is behind may know a voter that its state does not have yet.
-	dialedNonMember := func(s *transport.Session) bool {
-		return !s.Inbound() && !m.IsMember(s.Peer()) && !m.Status().Replica.isVoter(s.Peer())
-	}
-
-	session, _ := m.Greet(ctx, key, endpoint)
-	if session != nil && dialedNonMember(session) && !m.KnowsFleetSecret(session) {
-		session.Close(nil)
-	}
-
-	var visits []*transport.Session // oldest first
-	for _, open := range m.Hub.Sessions() {
-		if dialedNonMember(open) {
-			visits = append(visits, open)
-		}
-	}
-	excess := max(len(visits)-maxVisits, 0)
-	for _, old := range visits[:excess] {
-		old.Close(nil)
-	}
 }
