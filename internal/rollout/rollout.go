@@ -122,7 +122,7 @@ func (s *Service) Changed() {
 		s.wakeLeader.Send()
 		s.store.Wake()
 	}
-	s.wakeSurvey() // After a recovery, the leader asks the machines whether they have newer data; see newer.go.
+	s.wakeSurvey() // After a recovery, the leader asks the machines whether they have newer data; see survey.go.
 
 	// The store of secrets may have to fetch a new value, or delete a file that the state no longer names.
 	if len(v.Secrets()) > 0 || !s.secrets.Empty() {

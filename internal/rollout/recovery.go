@@ -1,0 +1,189 @@
+package rollout
+
+// This file acts on the data that machines have, and that a recovered fleet has lost. It also tells the operator.
+//
+// The machines' answers stay in the leader's memory. Only two facts are committed, because they must hold while the
+// machine is switched off: that a secret is superseded, and that the machine knows of a signer's lost removal.
+//
+// If an operator sets a lost secret again for fewer machines, the other machines that report it must delete it.
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/signers"
+	"pace-node/internal/util/display"
+)
+
+// maxNewer limits api.RecoveryStatus.Newer.
+const maxNewer = 10
+
+// markSupersededSecrets marks each secret as superseded if a machine has newer data for it than the fleet.
+// The fleet then gives its own, older value to no machine.
+func (l *leader) markSupersededSecrets(ctx context.Context) error {
+	v := l.node.View()
+	if !v.Recovered() {
+		return nil
+	}
+	holders, _ := l.survey.holders(v)
+
+	for _, secret := range v.Secrets() {
+		isWithheld := secret.Superseded || secret.Removed()
+		if isWithheld || len(holders[newerItem{api.NewerSecret, secret.Name}]) == 0 {
+			continue
+		}
+		if err := l.node.Propose(ctx, fleet.Command{Payload: fleet.SupersedeSecret{Name: secret.Name}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeLeftoverSecrets makes the machines delete their leftover secrets. See leftoverSecrets.
+func (l *leader) takeLeftoverSecrets(ctx context.Context) error {
+	v := l.node.View()
+	holders := map[string][]string{} // machine ids, by the secret's name
+	l.survey.mu.Lock()
+	for m := range v.Members() {
+		for _, name := range leftoverSecrets(v, &m, l.survey.answers[m.ID].held) {
+			holders[name] = append(holders[name], m.ID)
+		}
+	}
+	l.survey.mu.Unlock()
+
+	for name, ids := range holders {
+		for chunk := range slices.Chunk(ids, fleet.MaxTaken) {
+			take := fleet.TakeSecret{Name: name, Machines: chunk}
+			if err := l.node.Propose(ctx, fleet.Command{Payload: take}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// saveLostRemovals commits the removals that machines have reported and the fleet lacks, so that later leaders know.
+func (l *leader) saveLostRemovals(ctx context.Context) error {
+	v := l.node.View()
+	list := signers.Latest(v)
+
+	for m := range v.Members() {
+		l.survey.mu.Lock()
+		held := l.survey.answers[m.ID].held
+		l.survey.mu.Unlock()
+
+		lost := lostRemovals(list, &m, held)
+		lost = lost[:min(len(lost), fleet.MaxLostRemovals)]
+		if alreadySaved := lostRemovals(list, &m, nil); len(lost) == len(alreadySaved) {
+			continue
+		}
+		removals := fleet.SetLostRemovals{ID: m.ID, Fingerprints: lost}
+		if err := l.node.Propose(ctx, fleet.Command{Payload: removals}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DescribeRecovery says what machines have that is newer than v. It is nil unless this node leads a recovered fleet.
+func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
+	l := s.leader.Load()
+	if l == nil || !v.Recovered() {
+		return nil
+	}
+
+	// A machine has reported once the leader also knows its latest attempt, which may have failed.
+	holders, unreported := l.survey.holders(v)
+	l.mu.Lock()
+	for m := range v.Members() {
+		if v.Rollout() != nil && l.isUnheardLocked(v, &m) {
+			unreported[m.ID] = true
+		}
+	}
+	l.mu.Unlock()
+
+	// List a superseded secret even if no machine has reported it to this leader.
+	for _, secret := range v.Secrets() {
+		item := newerItem{api.NewerSecret, secret.Name}
+		if secret.Superseded && holders[item] == nil {
+			holders[item] = []string{}
+		}
+	}
+
+	// The items that most machines have come first.
+	kinds := []string{api.NewerRemovedSigner, api.NewerPush, api.NewerSecret, api.NewerLabel}
+	items := slices.SortedFunc(maps.Keys(holders), func(a, b newerItem) int {
+		return cmp.Or(
+			cmp.Compare(len(holders[b]), len(holders[a])),
+			cmp.Compare(slices.Index(kinds, a.kind), slices.Index(kinds, b.kind)),
+			cmp.Compare(a.name, b.name),
+		)
+	})
+
+	status := &api.RecoveryStatus{
+		Newer: []api.NewerData{}, More: max(len(items)-maxNewer, 0), Unreported: len(unreported),
+		Paused: v.Recovery().Paused, Takeover: v.Takeover(),
+	}
+	for _, item := range items[:min(len(items), maxNewer)] {
+		newer := api.NewerData{Kind: item.kind, Name: item.name, Machines: len(holders[item])}
+		if newer.Machines > 0 {
+			newer.Example = v.NameOf(holders[item][0])
+		}
+		if item.kind == api.NewerSecret {
+			secret, known := v.Secret(item.name)
+			newer.NeedsSelector = !known || secret.Removed()
+		}
+		status.Newer = append(status.Newer, newer)
+	}
+	return status
+}
+
+// CheckResume fails while v may lack the removal of a signer: a restore is not confirmed yet, or a machine has reported
+// such a removal. The pause must not end then, because a restored voter would take the old signer list, and trust that
+// key again.
+func (s *Service) CheckResume(v *fleet.View) error {
+	if !v.Recovered() {
+		return nil
+	}
+	if err := s.cfg.Signers.CheckRestoreConfirmed(); err != nil {
+		return err
+	}
+
+	answers := new(survey) // A new leader takes commands before it has a survey. The state's reports count anyway.
+	if l := s.leader.Load(); l != nil {
+		answers = &l.survey
+	}
+	holders, _ := answers.holders(v)
+	for item, ids := range holders {
+		if item.kind == api.NewerRemovedSigner {
+			return api.Refuse(
+				"the recovered fleet lacks the removal of the signer "+item.name+", which "+v.NameOf(ids[0])+" reports",
+				"If that key was never removed, the machine may be hacked, so remove the machine. "+
+					"Otherwise run on the workstation that removed the key: pacectl trust --fleet")
+		}
+	}
+	return nil
+}
+
+// recoveryWarning warns that machines have, or may have, newer data than the recovered fleet. Otherwise it returns "".
+// "pacectl rollout resume" appends the text to its answer when it ends a pause, so each sentence starts with a space.
+func (s *Service) recoveryWarning(v *fleet.View) (text string) {
+	status := s.DescribeRecovery(v)
+	if status == nil {
+		return ""
+	}
+
+	if newer := status.Summary(); newer != "" {
+		text += " Machines still have newer data than the fleet: " + newer + "."
+	}
+	// Mention the machines without an answer when the recovery's pause ends, and later only until the first push.
+	if status.Unreported > 0 && (status.Paused || v.RecoveredSincePush()) {
+		text += " " + display.Plural(status.Unreported, "machine has", "machines have") +
+			" not reported since the recovery, and may have newer data, or a failure."
+	}
+	return text
+}
