@@ -139,3 +139,13 @@ func (s *Service) caller(id string) api.Caller {
 		return s.node.Call(ctx, id, request.Method, request.Payload)
 	}
 }
+
+// change commits commands in order, and answers with text.
+func (s *Service) change(ctx context.Context, text string, commands ...fleet.Command) (api.Done, error) {
+	for _, command := range commands {
+		if err := s.node.Propose(ctx, command); err != nil {
+			return api.Done{}, err
+		}
+	}
+	return api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}, nil
+}
