@@ -49,6 +49,18 @@ func checkoutTop(folder string) string {
 	return folder
 }
 
+// checkoutAround returns the repository for a typed folder, if that is in a checkout which git can read.
+// A folder outside any checkout is no error.
+func checkoutAround(typed string) (r repository, ok bool, err error) {
+	folder, err := realPath(typed)
+	top := checkoutTop(folder)
+	if err != nil || top == "" {
+		return r, false, err
+	}
+	r, err = openCheckout(top, folder)
+	return r, err == nil, err
+}
+
 // openCheckout returns the repository for a folder in the checkout that starts at top.
 func openCheckout(top, folder string) (repository, error) {
 	// git refuses another account's repository only if it has found that repository by its own search. So let it search
