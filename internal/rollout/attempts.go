@@ -283,7 +283,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	// The machine refuses orders, because it does not know this leader. If its latest probe still succeeded, ask for a
 	// new probe, which records the problem.
 	if api.HasCode(err, wire.CodeRosterNotApplied) && c.answers {
-		c.stale = true
+		c.needsProbe = true
 	}
 	if err != nil || news.AttemptID != t.order.AttemptID {
 		news.State = fleet.NoAttempt // The switch below treats this as silence.
@@ -296,7 +296,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 		return true
 	}
 	if news.State == fleet.AttemptNotStarted && isOvertaken(v, &m.Deployment, news) {
-		c.stale = true
+		c.needsProbe = true
 		l.wakeLeader.Send()
 		return false
 	}

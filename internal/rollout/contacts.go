@@ -23,29 +23,26 @@ var problemBackoff = limit.Backoff{First: time.Second, Max: 5 * time.Minute}
 
 // contact is the leader's memory of one machine. leader.mu guards it.
 type contact struct {
-	announced time.Time // when it last connected, or announced a change
-	seen      time.Time // when this leader last saw it connected, or began to lead
-	stale     bool      // it must be probed again
-	probing   bool
-	probed    time.Time // when the latest probe began; zero if none has since the push
-	asked     int       // the number of the push that the latest probe has asked about
-	answers   bool      // its latest probe succeeded
-	agrees    bool      // its latest answer to this leader matched the fleet's state
-	canReboot bool
-	inUse     bool       // somebody's work would keep it from rebooting
-	hold      fleet.Hold // its local hold, as of the latest probe
+	announced    time.Time // when it last connected, or announced a change
+	seen         time.Time // when this leader last saw it connected, or began to lead
+	needsProbe   bool      // its latest answer may be outdated
+	probing      bool
+	probed       time.Time // when the latest probe began; zero if none has since the push
+	probedPush   int       // the number of the push that the latest probe has asked about
+	answers      bool      // its latest probe succeeded
+	matchesState bool      // its latest answer to this leader matched the fleet's state
+	canReboot    bool
+	inUse        bool       // somebody's work would keep it from rebooting
+	hold         fleet.Hold // its local hold, as of the latest probe
 
 	network  string       // its site according to its addresses, as of the latest probe
 	site     string       // network, unless an operator's label overrides that
 	stored   string       // the digest of a bundle file on its disk, which may not be verified yet
-	has      fleet.Bundle // the bundle that it is ready to apply
+	prepared fleet.Bundle // the bundle that it is ready to apply
 	mustCopy fleet.Bundle // its latest download has ended with api.PrepareAnswer.MustCopy for this bundle
 
-	problem    string
-	failures   int // in a row
-	timeouts   int // of probes, since it has connected or answered
-	retryAt    time.Time
-	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
+	trouble
+	timeouts int // of probes, since it has connected or answered
 
 	attempt     *attempt  // nil unless it has an attempt without a result
 	lines       lastLines // what its failed scripts printed last
@@ -56,6 +53,14 @@ type contact struct {
 
 	repairableSince time.Time // zero while it is offline, or has nothing to repair
 	reported        *health   // what this leader has last put into a report; nil if nothing
+}
+
+// trouble is a machine's own problem, and the backoff that it has started. The zero value means no problem.
+type trouble struct {
+	problem    string
+	failures   int // in a row
+	retryAt    time.Time
+	staleEpoch bool // it does not know this leader, perhaps because it has not followed a recovery
 }
 
 // contactLocked returns a machine's contact, and creates it if there is none.
@@ -70,26 +75,21 @@ func (l *leader) contactLocked(id string) *contact {
 // fail records a problem that is not the bundle's fault, and starts a backoff.
 // The machine no longer counts as ready to apply its bundle.
 func (c *contact) fail(problem string) {
-	c.has = fleet.Bundle{}
+	c.prepared = fleet.Bundle{}
 	c.problem = display.Sentence(problem)
 	c.staleEpoch = false
 	c.failures++
 	c.retryAt = time.Now().Add(problemBackoff.Delay(c.failures))
 }
 
-func (c *contact) forgetProblem() {
-	c.problem = ""
-	c.staleEpoch = false
-	c.failures = 0
-	c.retryAt = time.Time{}
-}
+func (c *contact) forgetProblem() { c.trouble = trouble{} }
 
 // probeIsDue reports whether the leader lacks a current answer from a connected machine, and may ask for one now.
 func (c *contact) probeIsDue() bool {
 	if c.probing || time.Now().Before(c.retryAt) {
 		return false
 	}
-	return c.stale || !c.answers
+	return c.needsProbe || !c.answers
 }
 
 // noteHealth records since when a machine's check script fails, or its files have drifted.
@@ -107,7 +107,7 @@ func (s *Service) Announced(id string) {
 	s.wakeSurvey() // After a recovery, the leader asks each machine whether it has newer data than the fleet.
 	s.editContact(id, func(c *contact) {
 		c.announced = time.Now()
-		c.stale = true
+		c.needsProbe = true
 		if c.staleEpoch { // It may follow this leader now.
 			c.retryAt = time.Time{}
 		}
@@ -115,13 +115,13 @@ func (s *Service) Announced(id string) {
 }
 
 // ProbeAgain makes the leader probe a machine soon, because its answer may have changed.
-func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c.stale = true }) }
+func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c.needsProbe = true }) }
 
 // ForgetProblem ends a machine's backoff, because an operator's command may have fixed its problem.
 // Call it before the command is answered, so that a pacectl that waits for the result does not see the old problem.
 func (s *Service) ForgetProblem(id string) {
 	s.editContact(id, func(c *contact) {
-		c.stale = true
+		c.needsProbe = true
 		c.forgetProblem()
 	})
 }
@@ -149,8 +149,8 @@ func (l *leader) contactMachines(ctx context.Context, v *fleet.View) {
 	for m := range v.ReadMembers() {
 		c := l.contactLocked(m.ID)
 		c.site = siteOf(m, c)
-		if c.asked != nextPush(v, m).Number { // Its labels have moved it to another push.
-			c.stale = true
+		if c.probedPush != nextPush(v, m).Number { // Its labels have moved it to another push.
+			c.needsProbe = true
 		}
 		connected := l.node.Connected(m.ID)
 		if connected {
@@ -209,7 +209,7 @@ func (l *leader) forgetOutdatedLocked(v *fleet.View) {
 
 // newestUnlimited returns the bundle of the newest push by an unlimited key.
 // When this bundle changes, the leader probes machines again before it plans. A limited key's push does not count, or a
-// stream of such pushes would stall all machines. Such a push only marks the contacts of its own machines as stale.
+// stream of such pushes would stall all machines. Such a push only has its own machines probed again.
 func newestUnlimited(v *fleet.View) fleet.Bundle {
 	return v.Rollout().NewestUnlimited().Bundle
 }

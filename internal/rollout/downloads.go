@@ -91,10 +91,10 @@ func (l *leader) startDownloadLocked(ctx context.Context, d downloads.Download) 
 	l.downloads[d.ID] = download{bundle: d.Bundle, cancel: cancel}
 
 	// A learner may keep only its latest download. So forget the other bundle that the machine has on disk (c.stored),
-	// and that it was ready to apply (c.has).
+	// and that it was ready to apply (c.prepared).
 	if c := l.contactLocked(d.ID); c.stored != d.Bundle.Digest {
 		c.stored = ""
-		c.has = fleet.Bundle{}
+		c.prepared = fleet.Bundle{}
 	}
 
 	l.workers.Go(func() { l.watchDownload(ctx, d.ID) })
@@ -135,7 +135,7 @@ func (l *leader) endDownload(d downloads.Download, answer api.PrepareAnswer, err
 	case answer.NeighbourFailed == "": // The download has succeeded.
 		outcome = downloads.Complete
 		c.stored = d.Bundle.Digest
-		c.has = d.Bundle
+		c.prepared = d.Bundle
 		c.mustCopy = fleet.Bundle{}
 	case d.Neighbour == "":
 		c.fail("it blames a neighbour, but was told to download from a voter")

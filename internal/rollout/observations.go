@@ -108,7 +108,7 @@ func (l *leader) observeMachine(v *fleet.View, m *fleet.Member, observed *planne
 // leader. The recovered state may be old, so m may have had other attempts since.
 func (l *leader) isUnheardLocked(v *fleet.View, m *fleet.Member) bool {
 	c := l.contacts[m.ID]
-	return v.Recovery().Predates(m.Deployment.Attempt) && (c == nil || !c.agrees)
+	return v.Recovery().Predates(m.Deployment.Attempt) && (c == nil || !c.matchesState)
 }
 
 func (c *contact) describe(now time.Time, download downloads.Status) planner.Contact {
@@ -118,7 +118,7 @@ func (c *contact) describe(now time.Time, download downloads.Status) planner.Con
 		CanReboot:  c.canReboot,
 		Connected:  now.Sub(c.announced),
 		InUse:      c.inUse,
-		Has:        c.has,
+		Has:        c.prepared,
 		Site:       c.site,
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
