@@ -26,20 +26,21 @@ import (
 type newerItem struct{ kind, name string }
 
 // newerOn returns what m has that is newer than the fleet's state. list is that state's signer list.
-// If held is nil, the result has only the removals that the state has saved for m.
-func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *messages.AcceptedState) (items []newerItem) {
-	for _, fingerprint := range lostRemovals(list, m, held) {
+// If accepted is nil, the result has only the removals that the state has saved for m.
+func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, accepted *messages.AcceptedState) []newerItem {
+	var items []newerItem
+	for _, fingerprint := range lostRemovals(list, m, accepted) {
 		items = append(items, newerItem{api.NewerRemovedSigner, fingerprint})
 	}
-	if held == nil {
+	if accepted == nil {
 		return items
 	}
 
-	if hasNewerPush(v, m, held.Serial) {
-		items = append(items, newerItem{api.NewerPush, fmt.Sprint("#", held.Push)})
+	if hasNewerPush(v, m, accepted.Serial) {
+		items = append(items, newerItem{api.NewerPush, fmt.Sprint("#", accepted.Push)})
 	}
 
-	for name, serial := range held.Secrets {
+	for name, serial := range accepted.Secrets {
 		secret, _ := v.Secret(name) // The fleet may not know it at all.
 		if serial > secret.Serial && v.Recovery().Predates(secret.Revision) {
 			items = append(items, newerItem{api.NewerSecret, name})
@@ -50,12 +51,12 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *messa
 		if slices.Contains(items, item) {
 			continue
 		}
-		if refusesAsOlder(v, held, &secret) || wasRemovedLater(v, m, held, &secret) {
+		if refusesAsOlder(v, accepted, &secret) || wasRemovedLater(v, m, accepted, &secret) {
 			items = append(items, item)
 		}
 	}
 
-	for key, label := range held.Labels {
+	for key, label := range accepted.Labels {
 		if label.Value != m.Labels[key] && !hasLaterChange(v, m, key, label.Serial) {
 			items = append(items, newerItem{api.NewerLabel, key})
 		}
@@ -63,12 +64,12 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, held *messa
 	return items
 }
 
-// lostRemovals returns the signers that m has ever reported as removed, and that list does not remove. held may be nil.
-// Those from the state come first, so a later answer never displaces or withdraws one.
-func lostRemovals(list signed.SignerList, m *fleet.Member, held *messages.AcceptedState) (lost []string) {
+// lostRemovals returns the signers that m has ever reported as removed, and that list does not remove.
+// Those from the state come first, so a later answer never displaces or withdraws one. accepted may be nil.
+func lostRemovals(list signed.SignerList, m *fleet.Member, accepted *messages.AcceptedState) (lost []string) {
 	reported := strings.Fields(m.LostRemovals)
-	if held != nil {
-		reported = append(reported, held.RemovedSigners...)
+	if accepted != nil {
+		reported = append(reported, accepted.RemovedSigners...)
 	}
 
 	seen := map[string]bool{}
@@ -94,24 +95,24 @@ func hasNewerPush(v *fleet.View, m *fleet.Member, serial int64) bool {
 
 // refusesAsOlder reports whether a machine would refuse the fleet's value of a secret, because it has seen a newer one.
 // It may no longer have that value: birch's apply failed with Tuesday's password, and birch reverted.
-func refusesAsOlder(v *fleet.View, held *messages.AcceptedState, secret *fleet.Secret) bool {
+func refusesAsOlder(v *fleet.View, accepted *messages.AcceptedState, secret *fleet.Secret) bool {
 	if secret.Removed() {
 		return false
 	}
-	return held.NewestSecrets[secret.Name] > secret.Serial && v.Recovery().Predates(secret.Revision)
+	return accepted.NewestSecrets[secret.Name] > secret.Serial && v.Recovery().Predates(secret.Revision)
 }
 
 // wasRemovedLater reports whether m shows that a secret was removed, and that the recovery has lost the removal.
 //
 // Say Monday's backup says that birch has db-password, which is for role=db. birch now reports that it has role=db, but
 // no db-password. Its labels do not explain the loss, so an operator must have removed the secret after Monday.
-func wasRemovedLater(v *fleet.View, m *fleet.Member, held *messages.AcceptedState, secret *fleet.Secret) bool {
-	if _, has := held.Secrets[secret.Name]; has || !held.HasBundle {
+func wasRemovedLater(v *fleet.View, m *fleet.Member, accepted *messages.AcceptedState, secret *fleet.Secret) bool {
+	if _, has := accepted.Secrets[secret.Name]; has || !accepted.HasBundle {
 		return false
 	}
 
 	labels := map[string]string{}
-	for key, label := range held.Labels {
+	for key, label := range accepted.Labels {
 		labels[key] = label.Value
 	}
 	// The recovery has also lost the attempt that removed the secret. If the leader has noticed that, m's latest
@@ -133,15 +134,15 @@ func hasLaterChange(v *fleet.View, m *fleet.Member, key string, serial int64) bo
 }
 
 // leftoverSecrets returns the names of the secrets that m should not have, and that no pending change takes away.
-// held may be nil.
+// accepted may be nil.
 //
 // Say a recovery has lost the secret "token", which was for all machines. birch keeps it. An operator then sets "token"
 // for alder alone. That command does not concern birch, because the state does not know that birch has a value.
-func leftoverSecrets(v *fleet.View, m *fleet.Member, held *messages.AcceptedState) (names []string) {
-	if held == nil {
+func leftoverSecrets(v *fleet.View, m *fleet.Member, accepted *messages.AcceptedState) (names []string) {
+	if accepted == nil {
 		return nil
 	}
-	for name := range held.Secrets {
+	for name := range accepted.Secrets {
 		secret, _ := v.Secret(name)
 		if !v.Recovery().Predates(secret.Revision) && secret.Overlooks(m) {
 			names = append(names, name)

@@ -47,13 +47,11 @@ func (l *leader) markSupersededSecrets(ctx context.Context) error {
 func (l *leader) takeLeftoverSecrets(ctx context.Context) error {
 	v := l.node.View()
 	holders := map[string][]string{} // machine ids, by the secret's name
-	l.survey.mu.Lock()
 	for m := range v.Members() {
-		for _, name := range leftoverSecrets(v, &m, l.survey.answers[m.ID].held) {
+		for _, name := range leftoverSecrets(v, &m, l.survey.acceptedBy(m.ID)) {
 			holders[name] = append(holders[name], m.ID)
 		}
 	}
-	l.survey.mu.Unlock()
 
 	for name, ids := range holders {
 		for chunk := range slices.Chunk(ids, fleet.MaxTaken) {
@@ -72,11 +70,7 @@ func (l *leader) saveLostRemovals(ctx context.Context) error {
 	list := signers.Latest(v)
 
 	for m := range v.Members() {
-		l.survey.mu.Lock()
-		held := l.survey.answers[m.ID].held
-		l.survey.mu.Unlock()
-
-		lost := lostRemovals(list, &m, held)
+		lost := lostRemovals(list, &m, l.survey.acceptedBy(m.ID))
 		lost = lost[:min(len(lost), fleet.MaxLostRemovals)]
 		if alreadySaved := lostRemovals(list, &m, nil); len(lost) == len(alreadySaved) {
 			continue

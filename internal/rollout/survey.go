@@ -6,6 +6,7 @@ package rollout
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -33,8 +34,8 @@ type survey struct {
 
 // surveyAnswer is one machine's answer.
 type surveyAnswer struct {
-	held  *messages.AcceptedState // nil if nothing was newer or left over; the machine is then not asked again
-	ended int64                   // the machine's Deployment.Ended when it was asked; a later attempt changes that
+	accepted *messages.AcceptedState // nil if nothing was newer or left over; the machine is then not asked again
+	ended    int64                   // the machine's Deployment.Ended when asked; a later attempt changes that
 }
 
 // surveyMachines asks the machines of a recovered fleet what they have, until ctx ends.
@@ -46,7 +47,7 @@ func (l *leader) surveyMachines(ctx context.Context) {
 	backoff := limit.Backoff{First: 250 * time.Millisecond, Max: 30 * time.Second}
 	for failures := 0; ; {
 		answered := l.askMachines(ctx)
-		err := cmp.Or(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx), l.takeLeftoverSecrets(ctx))
+		err := errors.Join(l.markSupersededSecrets(ctx), l.saveLostRemovals(ctx), l.takeLeftoverSecrets(ctx))
 
 		var retry <-chan time.Time
 		if answered && err == nil {
@@ -102,8 +103,8 @@ func (l *leader) askMachines(ctx context.Context) (answered bool) {
 func (l *leader) askMachine(ctx context.Context, v *fleet.View, m *fleet.Member) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if held, err := api.OrderAcceptedState.Send(ctx, l.node, m.ID, api.None{}); err == nil {
-		l.survey.note(v, m, held)
+	if accepted, err := api.OrderAcceptedState.Send(ctx, l.node, m.ID, api.None{}); err == nil {
+		l.survey.note(v, m, accepted)
 	}
 }
 
@@ -117,15 +118,18 @@ func (s *survey) isDue(m *fleet.Member) bool {
 	if !answered {
 		return true
 	}
-	return answer.held != nil && answer.ended != m.Deployment.Ended
+	return answer.accepted != nil && answer.ended != m.Deployment.Ended
 }
 
 // note records m's answer. v is the state from before the question.
 // An implausible answer counts as "nothing is newer", so m is not asked again.
-func (s *survey) note(v *fleet.View, m *fleet.Member, held messages.AcceptedState) {
+func (s *survey) note(v *fleet.View, m *fleet.Member, accepted messages.AcceptedState) {
 	answer := surveyAnswer{ended: m.Deployment.Ended}
-	if isPlausible(&held) && len(newerOn(v, signers.Latest(v), m, &held))+len(leftoverSecrets(v, m, &held)) > 0 {
-		answer.held = &held
+	if isPlausible(&accepted) {
+		newer := newerOn(v, signers.Latest(v), m, &accepted)
+		if len(newer) > 0 || len(leftoverSecrets(v, m, &accepted)) > 0 {
+			answer.accepted = &accepted
+		}
 	}
 
 	s.mu.Lock()
@@ -134,30 +138,38 @@ func (s *survey) note(v *fleet.View, m *fleet.Member, held messages.AcceptedStat
 }
 
 // isPlausible reports whether an honest machine could have sent this answer. Its names are then safe to show.
-func isPlausible(held *messages.AcceptedState) bool {
+func isPlausible(accepted *messages.AcceptedState) bool {
 	const maxLabels = 1024 // A machine also remembers the labels that were removed.
 	const maxRemoved = 1024
-	if len(held.Secrets) > 2*fleet.MaxSecrets || len(held.Labels) > maxLabels || len(held.RemovedSigners) > maxRemoved {
+	if len(accepted.Secrets) > 2*fleet.MaxSecrets || len(accepted.Labels) > maxLabels ||
+		len(accepted.RemovedSigners) > maxRemoved {
 		return false
 	}
 
-	for _, fingerprint := range held.RemovedSigners {
+	for _, fingerprint := range accepted.RemovedSigners {
 		if !signed.ValidFingerprint(fingerprint) {
 			return false
 		}
 	}
-	for name := range held.Secrets {
+	for name := range accepted.Secrets {
 		if !fleet.ValidSecretName(name) {
 			return false
 		}
 	}
-	for key, label := range held.Labels {
+	for key, label := range accepted.Labels {
 		// A removed label has no value. Use any valid value then, so that the key is still validated.
 		if !fleet.ValidLabel(key, cmp.Or(label.Value, "removed")) {
 			return false
 		}
 	}
 	return true
+}
+
+// acceptedBy returns a machine's answer. It is nil unless the machine has reported newer data, or a leftover secret.
+func (s *survey) acceptedBy(id string) *messages.AcceptedState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.answers[id].accepted
 }
 
 // holders returns the ids of the machines that have each newer item, sorted, and of those without an answer.
@@ -173,7 +185,7 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 		if !answered {
 			unreported[m.ID] = true
 		}
-		for _, item := range newerOn(v, list, &m, answer.held) {
+		for _, item := range newerOn(v, list, &m, answer.accepted) {
 			ids[item] = append(ids[item], m.ID)
 		}
 	}
