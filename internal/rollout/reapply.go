@@ -25,11 +25,11 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.Apply
 	if change.Name != "" && !display.Pasteable(change.Name) {
 		return api.Refuse("the command's name is invalid", "Check that pacectl and the node have the same version.")
 	}
-	return s.request(ctx, m, fleet.Reapply{ID: m.ID, Change: change, SkipReady: request.Now})
+	return s.requestAttempt(ctx, m, fleet.Reapply{ID: m.ID, Change: change, SkipReady: request.Now})
 }
 
-// request commits a command that makes m apply its bundle again. It refuses if m would get no attempt.
-func (s *Service) request(ctx context.Context, m fleet.Member, payload fleet.Payload) error {
+// requestAttempt commits a command that makes m apply its bundle again. It refuses if m would get no attempt.
+func (s *Service) requestAttempt(ctx context.Context, m fleet.Member, payload fleet.Payload) error {
 	v := s.node.View()
 	name := s.name(m.ID)
 
@@ -63,7 +63,7 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	case deployment.Unable != "": // The machine accepts no bundle, and Unable says why.
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version: // This version was not requested yet.
-		if err := s.request(ctx, m, fleet.SetUpgrade{ID: m.ID, Version: version}); err != nil {
+		if err := s.requestAttempt(ctx, m, fleet.SetUpgrade{ID: m.ID, Version: version}); err != nil {
 			return false, err
 		}
 		return true, nil
