@@ -124,7 +124,7 @@ func (s *Service) accept(order api.AttemptRequest, mode orderMode) (api.Progress
 func (s *Service) Deferral(ctx context.Context, _ api.None) (api.Deferral, error) {
 	reason := make(chan string, 1)
 	select {
-	case s.questions <- reason:
+	case s.deferralRequests <- reason:
 		return api.Deferral{Reason: <-reason}, ctx.Err()
 	case <-ctx.Done():
 		return api.Deferral{}, ctx.Err()
