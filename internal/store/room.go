@@ -27,6 +27,7 @@ var errNoSpareRoom = errors.New("there is no room for a push that no machine nee
 //
 // Otherwise the error is a *durable.NoRoomError, and the store gives up the large files that have arrived.
 // The error is a refusal if the bundle exceeds the share of the limited keys.
+// The Lack is valid with both errors, because a caller can still use the pieces that need no room.
 func (s *Store) MakeRoom(b fleet.Bundle, extra int64) (Lack, error) {
 	lack, err := s.Lacks(b)
 	if err != nil {
@@ -49,19 +50,9 @@ func (s *Store) MakeRoom(b fleet.Bundle, extra int64) (Lack, error) {
 	}
 	needed := costOfAll(lack.Absent) + extra
 
-	// A spare push takes only the room that no bundle in use needs. Once it has made room, it stays away.
-	// That room may look free, although the executor is about to fill it with its copy of a large file.
 	isSparePush := self.rank > 0 && !self.Required && !self.isUploading()
 	if isSparePush && needed > 0 {
-		for _, h := range all {
-			if h.Bundle != b && isInUse(h) {
-				needed += s.Left(h.Bundle)
-			}
-		}
-		if self.evicted || s.checkRoom(needed) != nil {
-			return lack, errNoSpareRoom
-		}
-		return lack, nil
+		return lack, s.checkRoomForSparePush(self, all, isInUse, needed)
 	}
 
 	s.edit(b, func(h *holding) { h.evicted = false })
@@ -74,6 +65,21 @@ func (s *Store) MakeRoom(b fleet.Bundle, extra int64) (Lack, error) {
 		return lack, err
 	}
 	return lack, nil
+}
+
+// checkRoomForSparePush fails unless needed bytes fit into the room that no bundle in use needs.
+// Room may look free, although the executor is about to fill it with its copy of a large file. So once a spare push
+// was deleted to make room, it stays away.
+func (s *Store) checkRoomForSparePush(spare holding, all []holding, isInUse func(holding) bool, needed int64) error {
+	for _, h := range all {
+		if h.Bundle != spare.Bundle && isInUse(h) {
+			needed += s.Left(h.Bundle)
+		}
+	}
+	if spare.evicted || s.checkRoom(needed) != nil {
+		return errNoSpareRoom
+	}
+	return nil
 }
 
 // deleteSpare deletes spare files until size bytes fit. It deletes none if all of them together are too few.
