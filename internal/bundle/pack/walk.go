@@ -76,7 +76,7 @@ func (f *openedFolder) validEntry(name string, found fs.DirEntry) (*tar.Header, 
 	if strings.EqualFold(name, signed.FileList) {
 		return nil, errors.New("this name is reserved for the signed list; delete the file")
 	}
-	if f.git.unmerged[name] {
+	if f.git.tracked[name].unmerged {
 		return nil, errors.New("it has a merge conflict; resolve that, and add the file to git")
 	}
 	return entry, nil
@@ -107,7 +107,7 @@ func (f *openedFolder) enter(name string) error {
 		return f.git.addWithoutRepository(folder, name+"/")
 	}
 
-	if f.git.modes[name] != gitSubmodule {
+	if f.git.tracked[name].mode != gitSubmodule {
 		return nil
 	}
 	if files, _ := os.ReadDir(folder); len(files) == 0 { // An unreadable submodule is refused too.
@@ -124,7 +124,7 @@ func (f *openedFolder) enterRepository(folder, name string) error {
 	}
 
 	// The outer repository does not report changed files in a submodule, so ask the submodule. See hasChanges.
-	if f.git.modes[name] == gitSubmodule && !f.origin.Uncommitted {
+	if f.git.tracked[name].mode == gitSubmodule && !f.origin.Uncommitted {
 		f.origin.Uncommitted, err = r.hasChanges()
 		if err != nil {
 			return err
@@ -150,7 +150,7 @@ func (f *openedFolder) describe(name string, found fs.DirEntry) (*tar.Header, er
 		return f.link(name, target), err
 	case !info.Mode().IsRegular():
 		entry.Typeflag = tar.TypeFifo // CheckEntry refuses it.
-	case !f.knowsModes && f.git.modes[name] == gitLink: // Git for Windows writes the target into a plain file.
+	case !f.knowsModes && f.git.tracked[name].mode == gitLink: // Git for Windows puts the target in a plain file.
 		target, err := f.root.ReadFile(name)
 		return f.link(name, string(target)), err
 	default:
@@ -164,8 +164,8 @@ func (f *openedFolder) describe(name string, found fs.DirEntry) (*tar.Header, er
 func (f *openedFolder) modeOf(name string, info fs.FileInfo) int64 {
 	const ownerMayExecute = 0o100
 	executable := f.knowsModes && info.Mode()&ownerMayExecute != 0
-	if mode, tracked := f.git.modes[name]; tracked {
-		executable = mode == gitExecutable
+	if file, tracked := f.git.tracked[name]; tracked {
+		executable = file.mode == gitExecutable
 	}
 
 	// The bundle's own scripts, such as apply and check, are always executable.
