@@ -47,3 +47,31 @@ func (s Service) restartDetached(ctx context.Context) error {
 		return errors.New(cmp.Or(strings.TrimSpace(reason.String()), err.Error()))
 	}
 }
+
+// restart starts or restarts the service, and waits until the node answers.
+func (s Service) restart(ctx context.Context, wanted Registration) error {
+	const timeout = 90 * time.Second // as in the systemd unit
+	var err error
+	if s.DetachRestart {
+		err = s.restartDetached(ctx)
+	} else {
+		err = s.Manager.Restart(ctx, wanted.Name)
+	}
+	if err != nil {
+		return err
+	}
+
+	var answers, running bool
+	Poll(ctx, timeout, func() bool {
+		answers = wanted.answers(ctx)
+		running = s.Manager.Query(ctx, wanted.Name).Running
+		return answers || !running
+	})
+	switch {
+	case !running:
+		return cmp.Or(ctx.Err(), errors.New("it exits at once"))
+	case !answers:
+		return errors.New("the node does not answer on its admin socket")
+	}
+	return nil
+}

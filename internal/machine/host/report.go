@@ -1,0 +1,36 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+)
+
+// Report reports what Install or Uninstall did, even after a failure.
+type Report struct {
+	Service, StateDir, Settings string // the service's name, and where its state and its settings are stored
+	Changes, Notes              []string
+}
+
+// Changef records a change.
+func (report *Report) Changef(format string, args ...any) {
+	report.Changes = append(report.Changes, fmt.Sprintf(format, args...))
+}
+
+// Notef records advice for the administrator.
+func (report *Report) Notef(format string, args ...any) {
+	report.Notes = append(report.Notes, fmt.Sprintf(format, args...))
+}
+
+// Delete deletes a file, and records that. A missing file is no error.
+func (report *Report) Delete(path string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // On a read-only disk, Remove would fail even so.
+		return nil
+	}
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	report.Changef("deleted %s", path)
+	return nil
+}
