@@ -1,0 +1,77 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
+	"pace-node/internal/formation"
+)
+
+// GetAudit returns the fleet's history. Every member may call it, so it leaves out two fields that are only for
+// administrators: LastLine, which a failed script has printed, and Full, which is the whole text of a long command.
+func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
+	list, err := b.GetFullAudit(ctx, from, api.None{})
+	for i := range list.Entries {
+		list.Entries[i].LastLine = ""
+		list.Entries[i].Full = ""
+	}
+	return list, err
+}
+
+// GetFullAudit returns the fleet's history, with the last lines of failed scripts.
+// A learner keeps no history. It fetches the leader's, which comes without those lines.
+func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
+	status := b.Manager.Status()
+	out := api.AuditList{V: api.DocumentVersion, View: b.Manager.Describe(), Entries: []api.AuditEntry{}}
+	if status.Mode == formation.Learner {
+		if list, ok := fromLeader(ctx, b, from, api.GetAudit, api.None{}); ok {
+			return list, nil
+		}
+		out.Note = "Only voters keep the fleet's history. Run sudo pacectl log on a voter"
+	}
+
+	// Add the names of the machines: actor made the change, and subject is the machine that the change was about.
+	removed := removedNames(status.Fleet)
+	for _, e := range status.Fleet.Audit() {
+		key, _ := identity.ParsePublicKey(e.By)
+		actor, _ := status.Fleet.ByKey(key)
+		actor.Name = cmp.Or(actor.Name, removed[key.MachineID()])
+		subject, _ := status.Fleet.Member(e.Subject)
+		subject.Name = cmp.Or(subject.Name, removed[e.Subject])
+		e.Machines = slices.Clone(e.Machines) // The original belongs to the state, which is read-only.
+		for i, m := range e.Machines {
+			if member, found := status.Fleet.Member(m.ID); found {
+				e.Machines[i].Name = member.Name
+			}
+		}
+
+		// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
+		var run string
+		if e.What == fleet.ActionRun { // Other entries have a group too, such as a stop.
+			run = e.Group
+		}
+		out.Entries = append(out.Entries, api.AuditEntry{
+			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
+			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
+			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: run,
+		})
+	}
+	return out, nil
+}
+
+// removedNames returns, by id, the newest name of each machine that the history lists. The state no longer has the name
+// of a removed machine. After a restore from a backup, most entries were made by such a machine.
+func removedNames(v *fleet.View) map[string]string {
+	names := map[string]string{}
+	for entry := range v.AuditBackward() {
+		for _, m := range entry.Machines {
+			names[m.ID] = cmp.Or(names[m.ID], m.Name)
+		}
+	}
+	return names
+}
