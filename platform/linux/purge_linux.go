@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/format/terms"
@@ -106,32 +105,6 @@ func (s systemd) purgeSettings(report *host.Report) error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
-}
-
-// removeAccount also removes the groups beside a package. Their members must not manage this machine's next fleet.
-// It leaves what comes from a directory service such as LDAP.
-func (s systemd) removeAccount(ctx context.Context, report *host.Report) error {
-	isLocal := func(file, name string) bool {
-		text, _ := os.ReadFile(s.root + file)
-		return strings.Contains("\n"+string(text), "\n"+name+":")
-	}
-
-	if isLocal("/etc/passwd", accountName) {
-		if _, err := s.run(ctx, "userdel", accountName); err != nil {
-			return err
-		}
-		report.Changef("removed the account %s", accountName)
-	}
-	for _, group := range groups {
-		if !isLocal("/etc/group", group) {
-			continue
-		}
-		if _, err := s.run(ctx, "groupdel", group); err != nil {
-			return err
-		}
-		report.Changef("removed the group %s", group)
-	}
-	return nil
 }
 
 // Without systemd, the settings and the program are in the same places.
