@@ -47,13 +47,7 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 	}
 
 	if err := s.restart(ctx, wanted); err != nil {
-		if ctx.Err() != nil {
-			return report, WithFix(err, "this command was ended while the service "+wanted.Name+" was restarting",
-				"The settings are stored. To check that the service runs, run this command again.")
-		}
-		return report, WithFix(err, "the service "+wanted.Name+" is installed but did not start: "+err.Error(),
-			"Fix the cause, then run this command again. Its flags are stored: to remove one, give it the value none. "+
-				"For details, see: "+state.Log)
+		return report, explainFailedRestart(ctx, err, wanted.Name, state.Log)
 	}
 	if state.Running {
 		report.Changef("restarted %s", wanted.Name)
@@ -66,13 +60,24 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 	return report, nil
 }
 
+// explainFailedRestart adds the next step to err. logCommand shows the service's log.
+func explainFailedRestart(ctx context.Context, err error, name, logCommand string) error {
+	if ctx.Err() != nil {
+		return WithFix(err, "this command was ended while the service "+name+" was restarting",
+			"The settings are stored. To check that the service runs, run this command again.")
+	}
+	return WithFix(err, "the service "+name+" is installed but did not start: "+err.Error(),
+		"Fix the cause, then run this command again. Its flags are stored: to remove one, give it the value none. "+
+			"For details, see: "+logCommand)
+}
+
 // prepare checks that the service can be installed, and creates what its settings need.
 func (s Service) prepare(ctx context.Context, wanted Registration, report *Report) error {
 	if err := s.checkAccess(wanted.Name); err != nil {
 		return err
 	}
 	// A machine has only one service. If one exists, it has the default name or the name in the stored settings.
-	for _, other := range []string{s.DefaultName, s.name("")} {
+	for _, other := range []string{s.DefaultName, s.storedName()} {
 		if _, ours := s.Manager.Lookup(other); ours && other != wanted.Name {
 			return NewError("the service is registered as "+other+", and a machine can have only one",
 				"Use --service-name="+other+", or first uninstall that service or its package.")

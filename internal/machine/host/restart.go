@@ -15,7 +15,9 @@ import (
 const RestartFlag = "--restart-installed-service"
 
 // RestartService starts or restarts the installed service, from this process.
-func (s Service) RestartService(ctx context.Context) error { return s.Manager.Restart(ctx, s.name("")) }
+func (s Service) RestartService(ctx context.Context) error {
+	return s.Manager.Restart(ctx, s.storedName())
+}
 
 // restartDetached calls RestartService in a second process, which outlives this one.
 //
