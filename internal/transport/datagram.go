@@ -43,8 +43,8 @@ type DatagramPort interface {
 	// Receive returns the datagrams of both sockets. Close closes the channel.
 	Receive() <-chan Received
 	ListenerAddr() netip.AddrPort
-	// AnsweringAddr returns the address of the reply socket.
-	AnsweringAddr() netip.AddrPort
+	// ReplyAddr returns the address of the reply socket.
+	ReplyAddr() netip.AddrPort
 	// Interfaces says for each local address whether it sends beacons. The caller must not modify the result.
 	Interfaces() []interfaces.Choice
 	// Relist lists the interfaces again, and reports whether anything changed.
@@ -54,10 +54,10 @@ type DatagramPort interface {
 
 // Received is one datagram.
 type Received struct {
-	Answering bool // it came to the reply socket
-	From      netip.AddrPort
-	Local     netip.Addr // the address to reply from, if known
-	Bytes     []byte     // cut after wire.MaxDatagram+1 bytes, so that a parser still sees that it is too long
+	OnReplySocket bool // otherwise it came to the listener
+	From          netip.AddrPort
+	Local         netip.Addr // the address to reply from, if known
+	Bytes         []byte     // cut after wire.MaxDatagram+1 bytes, so that a parser still sees that it is too long
 }
 
 // SendError describes a beacon that could not be sent.
@@ -134,8 +134,8 @@ func openDatagram(cfg DatagramConfig, goos string) (*Datagrams, error) {
 // ListenerAddr implements DatagramPort.
 func (d *Datagrams) ListenerAddr() netip.AddrPort { return addrPort(d.listener.LocalAddr()) }
 
-// AnsweringAddr implements DatagramPort.
-func (d *Datagrams) AnsweringAddr() netip.AddrPort {
+// ReplyAddr implements DatagramPort.
+func (d *Datagrams) ReplyAddr() netip.AddrPort {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return netip.AddrPortFrom(d.replyHost(), d.replyPort)

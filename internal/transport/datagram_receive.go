@@ -23,21 +23,14 @@ const largestUDP = 64 << 10
 func (d *Datagrams) Receive() <-chan Received { return d.received }
 
 // read receives datagrams until conn is closed. No other error is fatal to a UDP socket.
-func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
+func (d *Datagrams) read(conn *net.UDPConn, use socketUse) {
 	buffer := make([]byte, largestUDP)
 	control := ipv4.NewControlMessage(packetInfo)
 	bound := addrPort(conn.LocalAddr()).Addr()
 
 	failures := 0
 	for {
-		var n, controlSize int
-		var from netip.AddrPort
-		var err error
-		if d.perAddress {
-			n, from, err = conn.ReadFromUDPAddrPort(buffer)
-		} else {
-			n, controlSize, _, from, err = conn.ReadMsgUDPAddrPort(buffer, control)
-		}
+		n, from, info, err := d.readOne(conn, buffer, control)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -50,12 +43,8 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 		}
 		failures = 0
 
-		var info ipv4.ControlMessage
-		if controlSize > 0 { // Parse panics on Windows, which has no control messages.
-			_ = info.Parse(control[:controlSize])
-		}
 		to, _ := netip.AddrFromSlice(info.Dst.To4())
-		local, ok := d.replyAddr(info.IfIndex, from.Addr().Unmap(), cmp.Or(to, bound))
+		local, ok := d.replySource(info.IfIndex, from.Addr().Unmap(), cmp.Or(to, bound))
 		if !ok {
 			continue // It came from an excluded interface.
 		}
@@ -65,20 +54,38 @@ func (d *Datagrams) read(conn *net.UDPConn, reply bool) {
 
 		data := slices.Clone(buffer[:min(n, wire.MaxDatagram+1)])
 		select {
-		case d.received <- Received{Answering: reply, From: unmap(from), Local: local, Bytes: data}:
+		case d.received <- Received{OnReplySocket: use == forReplies, From: unmap(from), Local: local, Bytes: data}:
 		default:
 			d.dropped.Add(1)
 		}
 	}
 }
 
-// replyAddr returns the local address from which to answer a datagram. The choice matters on a machine with several
+// readOne reads one datagram of n bytes into buffer. control is the buffer for its control message.
+// info is zero if the system does not say where the datagram has arrived.
+func (d *Datagrams) readOne(
+	conn *net.UDPConn, buffer, control []byte,
+) (n int, from netip.AddrPort, info ipv4.ControlMessage, err error) {
+	var controlSize int
+	if d.perAddress {
+		n, from, err = conn.ReadFromUDPAddrPort(buffer)
+	} else {
+		n, controlSize, _, from, err = conn.ReadMsgUDPAddrPort(buffer, control)
+	}
+
+	if err == nil && controlSize > 0 { // Parse panics on Windows, which has no control messages.
+		_ = info.Parse(control[:controlSize])
+	}
+	return n, from, info, err
+}
+
+// replySource returns the local address from which to answer a datagram. The choice matters with several
 // addresses: if birch has sent alder a beacon from one address, alder accepts birch's proof only from that address.
 // index is the receiving interface, or 0 if unknown. ok is false if that interface is excluded.
 //
 // The best address is the one that the datagram was sent to. A broadcast has no such address. The next best is the
 // receiving interface's address in the sender's subnet, and then any used address of that interface.
-func (d *Datagrams) replyAddr(index int, from, to netip.Addr) (local netip.Addr, ok bool) {
+func (d *Datagrams) replySource(index int, from, to netip.Addr) (local netip.Addr, ok bool) {
 	if d.rules.Loopback {
 		return interfaces.LoopbackAddr, from.IsLoopback()
 	}

@@ -58,9 +58,8 @@ const (
 
 // bind opens a socket and starts reading it.
 func (d *Datagrams) bind(addr netip.AddrPort, use socketUse) (*net.UDPConn, error) {
-	reply := use == forReplies
 	var config net.ListenConfig
-	if !reply {
+	if use == forListening {
 		config.Control = sharePort
 	}
 	socket, err := config.ListenPacket(d.ctx, "udp4", addr.String())
@@ -72,7 +71,7 @@ func (d *Datagrams) bind(addr netip.AddrPort, use socketUse) (*net.UDPConn, erro
 	options := ipv4.NewPacketConn(socket)
 	_ = conn.SetReadBuffer(receiveBuffer) // The system may have a lower limit.
 	if d.multicast {
-		err = useLoopbackGroup(options, reply)
+		err = useLoopbackGroup(options, use)
 	} else if !d.perAddress { // Windows has no control messages.
 		err = options.SetControlMessage(packetInfo, true)
 	}
@@ -81,20 +80,20 @@ func (d *Datagrams) bind(addr netip.AddrPort, use socketUse) (*net.UDPConn, erro
 		return nil, err
 	}
 
-	d.readers.Go(func() { d.read(conn, reply) })
+	d.readers.Go(func() { d.read(conn, use) })
 	return conn, nil
 }
 
-// useLoopbackGroup sets up a socket to send to loopbackGroup, or else to receive from it.
+// useLoopbackGroup sets up a reply socket to send to loopbackGroup, or the listener to receive from it.
 // The TTL 0 keeps the sent datagrams on this machine.
-func useLoopbackGroup(c *ipv4.PacketConn, send bool) error {
+func useLoopbackGroup(c *ipv4.PacketConn, use socketUse) error {
 	links, err := net.Interfaces()
 	i := slices.IndexFunc(links, func(l net.Interface) bool { return l.Flags&net.FlagLoopback != 0 })
 	if i < 0 {
 		return cmp.Or(err, errors.New("this machine has no loopback interface"))
 	}
 
-	if send {
+	if use == forReplies {
 		return errors.Join(c.SetMulticastInterface(&links[i]), c.SetMulticastLoopback(true), c.SetMulticastTTL(0))
 	}
 	return c.JoinGroup(&links[i], &net.UDPAddr{IP: loopbackGroup.AsSlice()})

@@ -75,7 +75,8 @@ func exchange(t *testing.T, a, b *Datagrams, source string) {
 	challenge := await(t, a, "challenge")
 	must(t, a.Send(challenge.From, challenge.Local, []byte("proof")))
 	proof := await(t, b, "proof")
-	if beacon.Answering || !proof.Answering || proof.From != beacon.From || proof.From.Addr().String() != source {
+	wrongSocket := beacon.OnReplySocket || !proof.OnReplySocket
+	if wrongSocket || proof.From != beacon.From || proof.From.Addr().String() != source {
 		t.Errorf("beacon %+v, proof %+v", beacon, proof)
 	}
 }
@@ -130,7 +131,7 @@ func TestLoopbackMode(t *testing.T) {
 		if a.Send(netip.MustParseAddrPort("10.1.0.5:9"), netip.Addr{}, nil) == nil {
 			t.Errorf("%s: sent beyond loopback", goos)
 		}
-		cfg.ReplyPort = a.AnsweringAddr().Port()
+		cfg.ReplyPort = a.ReplyAddr().Port()
 		if _, err := openDatagram(cfg, goos); !errors.Is(err, syscall.EADDRINUSE) {
 			t.Errorf("%s: two nodes share a reply port: %v", goos, err)
 		}

@@ -200,7 +200,7 @@ func (s *Segment) deliver(to receiver, f Frame) {
 	if p.closed || !p.up || s.absent[p.listener.Addr()] {
 		return
 	}
-	r := transport.Received{Answering: to.answering, From: f.From, Local: p.listener.Addr()}
+	r := transport.Received{OnReplySocket: to.answering, From: f.From, Local: p.listener.Addr()}
 	r.Bytes = bytes.Clone(f.Bytes)
 	select {
 	case p.received <- r:
@@ -270,8 +270,8 @@ func (p *Port) Receive() <-chan transport.Received { return p.received }
 // ListenerAddr returns the address and port of the listener.
 func (p *Port) ListenerAddr() netip.AddrPort { return p.listener }
 
-// AnsweringAddr returns the address and port that everything leaves from.
-func (p *Port) AnsweringAddr() netip.AddrPort { return p.answering }
+// ReplyAddr returns the address and port that everything leaves from.
+func (p *Port) ReplyAddr() netip.AddrPort { return p.answering }
 
 // Interfaces returns the one interface there is, if it has an address.
 func (p *Port) Interfaces() []interfaces.Choice {

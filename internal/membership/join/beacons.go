@@ -39,7 +39,7 @@ func (f *Finder) receive(datagram transport.Received) {
 
 	// Beacons arrive on the listener socket. Challenges and proofs arrive on the answering socket.
 	socket := discovery.SocketListener
-	if datagram.Answering {
+	if datagram.OnReplySocket {
 		socket = discovery.SocketAnswering
 	}
 

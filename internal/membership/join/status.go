@@ -78,7 +78,7 @@ func (f *Finder) discoveryStatus() api.DiscoveryStatus {
 		out.OffReason = "--discovery is empty"
 	default:
 		out.Listener = f.port.ListenerAddr().String()
-		out.Answering = f.port.AnsweringAddr().String()
+		out.Answering = f.port.ReplyAddr().String()
 	}
 
 	for _, choice := range f.interfaces {

@@ -102,9 +102,9 @@ func (x *attacker) send(to netip.AddrPort, datagram []byte) (reply []byte) {
 	for len(x.port.Receive()) > 0 {
 		<-x.port.Receive()
 	}
-	x.sendFrom(x.port.AnsweringAddr(), to, datagram)
+	x.sendFrom(x.port.ReplyAddr(), to, datagram)
 	for len(x.port.Receive()) > 0 {
-		if r := <-x.port.Receive(); r.Answering {
+		if r := <-x.port.Receive(); r.OnReplySocket {
 			reply = r.Bytes
 		}
 	}
@@ -131,13 +131,13 @@ func (x *attacker) proof(m *sim.Machine, claim wire.Summary, key identity.Privat
 // prove runs the whole exchange with m.
 func (x *attacker) prove(m *sim.Machine, claim wire.Summary, key identity.PrivateKey) {
 	x.s.Helper()
-	x.send(m.Port.AnsweringAddr(), x.proof(m, claim, key))
+	x.send(m.Port.ReplyAddr(), x.proof(m, claim, key))
 }
 
 // expect sends a datagram to m's reply port, and checks that m counts it in a series.
 func (x *attacker) expect(m *sim.Machine, series string, datagram []byte) {
 	x.s.Helper()
-	x.s.Equal(m.Increase(series, func() { x.send(m.Port.AnsweringAddr(), datagram) }), 1)
+	x.s.Equal(m.Increase(series, func() { x.send(m.Port.ReplyAddr(), datagram) }), 1)
 }
 
 // ownFleet returns a valid summary of the attacker's i-th fleet, which sim.Key(i) leads.

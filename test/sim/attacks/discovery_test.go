@@ -26,7 +26,7 @@ func TestRecordedDatagramsProveNothing_Quick(t *testing.T) {
 			for _, f := range recording {
 				to := a.Port.ListenerAddr()
 				if isProof(f) {
-					to = a.Port.AnsweringAddr()
+					to = a.Port.ReplyAddr()
 				}
 				x.send(to, f.Bytes)
 				x.sendFrom(f.From, to, f.Bytes)
@@ -98,7 +98,7 @@ func TestProofIsValidOnceAndOnlyForItsChallenger(t *testing.T) {
 		a, b, x := attack(s)
 		proof, unused := x.proof(a, ownFleet(0), x.key), x.proof(a, ownFleet(1), sim.Key(1))
 		elsewhere := netip.AddrPortFrom(sim.Addr(101), 4000)
-		s.Equal(a.Increase(notIssued, func() { x.sendFrom(elsewhere, a.Port.AnsweringAddr(), proof) }), 1)
+		s.Equal(a.Increase(notIssued, func() { x.sendFrom(elsewhere, a.Port.ReplyAddr(), proof) }), 1)
 		x.expect(b, notIssued, proof)
 		x.expect(a, verified, proof)
 		x.expect(a, replayed, proof)
@@ -131,7 +131,7 @@ func TestRelayedProofDoesNotMoveAMember(t *testing.T) {
 		a, b, x := attack(s)
 		c := x.challenge(b, memberOf(a, a.ID()))
 		relayed, _ := wire.EncodeChallenge(c.FleetID, c.Nonce, wire.MaxDatagram)
-		x.expect(b, notIssued, x.send(a.Port.AnsweringAddr(), relayed))
+		x.expect(b, notIssued, x.send(a.Port.ReplyAddr(), relayed))
 	})
 }
 
@@ -230,7 +230,7 @@ func TestDebugLogOfDiscoveryIsBoundedAndRepeatsNoClaim(t *testing.T) {
 		for i := range 300 {
 			from := netip.AddrPortFrom(sim.Addr(1000+i), 40000)
 			x.sendFrom(from, a.Port.ListenerAddr(), wire.EncodeBeacon(encode(claim)))
-			x.sendFrom(from, a.Port.AnsweringAddr(), challenge)
+			x.sendFrom(from, a.Port.ReplyAddr(), challenge)
 		}
 		if lines := len(s.Log.Lines()) - before; lines > 40 {
 			s.Errorf("the flood has caused %d log lines", lines)

@@ -229,7 +229,7 @@ func TestLogOfAJoinIsShortAndPlain(t *testing.T) {
 			if len(lines) > 8 || tooLong || strings.Contains(text, "=") {
 				s.Errorf("want at most 8 short lines without attributes:\n%s", text)
 			}
-			s.Contains(text, b.Port.ListenerAddr().String(), b.Port.AnsweringAddr().String(), "pacectl approve", a.Name)
+			s.Contains(text, b.Port.ListenerAddr().String(), b.Port.ReplyAddr().String(), "pacectl approve", a.Name)
 			s.Equal(lines, joinerLog.Lines(" INFO "))
 			s.Equal(leaderLog.Lines(), leaderLog.Lines(" INFO "))
 			s.Contains(fmt.Sprint(leaderLog.Lines()), b.Name)

@@ -96,7 +96,7 @@ func TestBlockedReplyPortIsReported(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		const id = "peers-never-authenticated"
 		a, b := s.Pair()
-		blocked := b.Port.AnsweringAddr()
+		blocked := b.Port.ReplyAddr()
 		s.UDP.Hostile(func(f netsim.Frame) []netsim.Frame {
 			if f.To == blocked {
 				return nil
