@@ -35,33 +35,39 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 		out.Note = "Only voters keep the fleet's history. Run sudo pacectl log on a voter"
 	}
 
-	// Add the names of the machines: actor made the change, and subject is the machine that the change was about.
 	removed := removedNames(status.Fleet)
 	for _, e := range status.Fleet.Audit() {
-		key, _ := identity.ParsePublicKey(e.By)
-		actor, _ := status.Fleet.ByKey(key)
-		actor.Name = cmp.Or(actor.Name, removed[key.MachineID()])
-		subject, _ := status.Fleet.Member(e.Subject)
-		subject.Name = cmp.Or(subject.Name, removed[e.Subject])
-		e.Machines = slices.Clone(e.Machines) // The original belongs to the state, which is read-only.
-		for i, m := range e.Machines {
-			if member, found := status.Fleet.Member(m.ID); found {
-				e.Machines[i].Name = member.Name
-			}
-		}
-
-		// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
-		var run string
-		if e.What == fleet.ActionRun { // Other entries have a group too, such as a stop.
-			run = e.Group
-		}
-		out.Entries = append(out.Entries, api.AuditEntry{
-			At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
-			Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
-			Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: run,
-		})
+		out.Entries = append(out.Entries, describeEntry(e, status.Fleet, removed))
 	}
 	return out, nil
+}
+
+// describeEntry converts an entry of the history, and adds the names of its machines. removed is from removedNames.
+func describeEntry(e fleet.AuditEntry, state *fleet.View, removed map[string]string) api.AuditEntry {
+	// actor made the change, and subject is the machine that the change was about.
+	key, _ := identity.ParsePublicKey(e.By)
+	actor, _ := state.ByKey(key)
+	actor.Name = cmp.Or(actor.Name, removed[key.MachineID()])
+	subject, _ := state.Member(e.Subject)
+	subject.Name = cmp.Or(subject.Name, removed[e.Subject])
+
+	e.Machines = slices.Clone(e.Machines) // The original belongs to the state, which is read-only.
+	for i, m := range e.Machines {
+		if member, found := state.Member(m.ID); found {
+			e.Machines[i].Name = member.Name
+		}
+	}
+
+	// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
+	var run string
+	if e.What == fleet.ActionRun { // Other entries have a group too, such as a stop.
+		run = e.Group
+	}
+	return api.AuditEntry{
+		At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
+		Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
+		Signer: e.Signer, Login: e.Login, Full: e.Full, Count: e.Count, Machines: e.Machines, Run: run,
+	}
 }
 
 // removedNames returns, by id, the newest name of each machine that the history lists. The state no longer has the name
