@@ -113,7 +113,7 @@ func (s initScript) Unregister(ctx context.Context, name string, report *host.Re
 	if !host.Exists(scriptPath(name)) {
 		return nil
 	}
-	s.OpenFirewall(ctx, host.Registration{}, report) // An empty registration removes all of pace-node's rules.
+	firewall{run: runTool}.removeAll(ctx, report)
 
 	if err := control(name, "", service.Service.Uninstall); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
