@@ -17,30 +17,39 @@ CapabilityBoundingSet=CAP_NET_BIND_SERVICE
 AmbientCapabilities=CAP_NET_BIND_SERVICE
 `
 
-// allowLowPorts lets the service open ports below 1024, but only while its settings have such a port.
+func (s systemd) lowPortsPath(name string) string { return s.path(unit(name) + ".d/low-ports.conf") }
+
+// updateLowPorts lets the service open ports below 1024, but only while its settings have such a port.
 // Without such a port, it removes that right again. If every node had the right, a hacked node could pose as its
 // machine's sshd or web server.
-func (s systemd) allowLowPorts(ctx context.Context, r host.Registration, report *host.Report) error {
-	path := s.path(unit(r.Name) + ".d/low-ports.conf")
+func (s systemd) updateLowPorts(ctx context.Context, r host.Registration, report *host.Report) error {
 	isLow := func(surface config.Surface) bool { return surface.Port > 0 && surface.Port < 1024 }
-
 	if slices.ContainsFunc(r.Surfaces, isLow) {
-		changed, err := host.UpdateFile(path, lowPortsDropIn, 0o644)
-		if err != nil {
-			return err
-		}
-		if changed {
-			report.Changef("allowed ports below 1024 in %s", path)
-		}
+		return s.grantLowPorts(ctx, r.Name, report)
+	}
+	return s.revokeLowPorts(ctx, r.Name, report)
+}
 
-		// An interrupted install may have written the file, and not told systemd.
-		loaded, _ := s.run(ctx, "systemctl", "show", "--property=AmbientCapabilities", "--value", unit(r.Name))
-		if !changed && loaded != "" {
-			return nil
-		}
-		return s.reload(ctx)
+func (s systemd) grantLowPorts(ctx context.Context, name string, report *host.Report) error {
+	path := s.lowPortsPath(name)
+	changed, err := host.UpdateFile(path, lowPortsDropIn, 0o644)
+	if err != nil {
+		return err
+	}
+	if changed {
+		report.Changef("allowed ports below 1024 in %s", path)
 	}
 
+	// An interrupted install may have written the file, and not told systemd.
+	loaded, _ := s.run(ctx, "systemctl", "show", "--property=AmbientCapabilities", "--value", unit(name))
+	if !changed && loaded != "" {
+		return nil
+	}
+	return s.reload(ctx)
+}
+
+func (s systemd) revokeLowPorts(ctx context.Context, name string, report *host.Report) error {
+	path := s.lowPortsPath(name)
 	if !host.FileContains(path, lowPortsDropIn) {
 		return nil
 	}

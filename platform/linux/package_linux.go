@@ -40,7 +40,7 @@ func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
 	// The systemd unit needs a capability to listen on a port below 1024. Grant it if r has such a port, and otherwise
 	// remove it. So --close-firewall always removes it.
 	if manager, ok := s.Manager.(systemd); ok {
-		if err := manager.allowLowPorts(context.Background(), r, &report); err != nil {
+		if err := manager.updateLowPorts(context.Background(), r, &report); err != nil {
 			report.Notef("cannot update the service's right to ports below 1024: %v", err)
 		}
 	}
