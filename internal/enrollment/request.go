@@ -69,9 +69,17 @@ type Result struct {
 	Evicted      RowID // the row that made room, if any; end its streams with FullError
 }
 
-func refuse(why string, code wire.ErrorCode, hint, format string, args ...any) Result {
-	return Result{Refusal: why, Err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
+// refusal says why a request is refused with an error.
+type refusal struct {
+	reason string // for the metrics: one of Refusals
+	err    *wire.Error
 }
+
+func refuse(reason string, code wire.ErrorCode, hint, format string, args ...any) *refusal {
+	return &refusal{reason: reason, err: wire.NewError(code, fmt.Sprintf(format, args...), hint)}
+}
+
+func (r *refusal) result() Result { return Result{Refusal: r.reason, Err: r.err} }
 
 // FullError is the answer to a join request that a full list refused or evicted.
 func FullError() *wire.Error {
@@ -89,8 +97,11 @@ func FleetFullError() *wire.Error {
 // Decide decides on a join request. entropy fills its argument with random bytes.
 func (l *List) Decide(now time.Time, r Request, f FleetState, entropy func([]byte)) Result {
 	l.expire(now)
-	result := l.validate(&r, &f)
-	if result.Err == nil {
+
+	var result Result
+	if refused := l.validate(&r, &f); refused != nil {
+		result = refused.result()
+	} else {
 		result = l.answer(now, &r, &f, entropy)
 	}
 
@@ -143,9 +154,9 @@ func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]
 	row := l.find(id)
 	switch {
 	case row == nil:
-		victim, refusal := l.findRoom(r)
-		if refusal.Err != nil {
-			return refusal
+		victim, refused := l.findRoom(r)
+		if refused != nil {
+			return refused.result()
 		}
 		row = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: limit.Source(r.Source)}
 		l.entries = append(l.entries, row)
@@ -181,7 +192,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]
 // A full list evicts the newest row of the source with the most rows, if that source has at least two more rows than
 // the new request's source. Say one source has five rows. It loses a row to a source with three, but not to one with
 // four. So no source loses its oldest row, and two sources never keep evicting each other.
-func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
+func (l *List) findRoom(r *Request) (victim *entry, refused *refusal) {
 	// Count the waiting rows of each source. They come oldest first, so victim ends as the newest row of the source
 	// with the most rows.
 	rows := map[netip.Addr]int{}
@@ -200,11 +211,11 @@ func (l *List) findRoom(r *Request) (victim *entry, refusal Result) {
 			"Approve or reject them, or raise the limit on a voter: sudo pacectl set enrollment.per-source=64",
 			"%d machines from %s are already waiting, which is the limit (enrollment.per-source)", perSource, source)
 	case !l.Full():
-		return nil, Result{}
+		return nil, nil
 	case rows[victim.network] < rows[source]+2: // victim is not nil, because a full list has waiting rows.
-		return nil, Result{Refusal: RefusalListFull, Err: FullError()}
+		return nil, &refusal{reason: RefusalListFull, err: FullError()}
 	}
-	return victim, Result{}
+	return victim, nil
 }
 
 // update copies a request into its row, and creates the next challenge.

@@ -13,8 +13,8 @@ const (
 	MaxEndpoint = 253 + 2 + 6 // a DNS name, brackets and a port
 )
 
-// validate returns the first refusal that applies, or the zero value. The expensive signature check comes last.
-func (l *List) validate(r *Request, f *FleetState) Result {
+// validate returns the first refusal that applies, or nil. The expensive signature check comes last.
+func (l *List) validate(r *Request, f *FleetState) *refusal {
 	const (
 		upgrade       = "Upgrade this machine. It will then ask again."
 		resetIdentity = "Stop that machine's node and run there: sudo pace-node --reset-identity"
@@ -53,7 +53,7 @@ func (l *List) validate(r *Request, f *FleetState) Result {
 	case !identity.Verify(key, r.Message(), r.Signature):
 		return refuse(RefusalSignature, wire.CodeBadSignature, "", "")
 	}
-	return Result{}
+	return nil
 }
 
 // sameMachine reports whether r comes from another node on this machine, and that is allowed.
