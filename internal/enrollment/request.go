@@ -61,12 +61,11 @@ type Result struct {
 	Row     RowID  // the machine's id and key; set even if the machine needs no row in the list
 	// AddMember tells the caller to commit the new member and to call List.Committed, before it answers.
 	// If the commit fails, the caller must call List.Failed and answer "pending".
-	AddMember    bool
-	Auto         bool     // the request was auto-approved
-	Challenge    [32]byte // for a "pending" answer
-	HasChallenge bool
-	Waits        bool  // Row is in the list, so keep the stream open
-	Evicted      RowID // the row that made room, if any; end its streams with FullError
+	AddMember bool
+	Auto      bool     // the request was auto-approved
+	Challenge [32]byte // for a "pending" answer
+	Waits     bool     // Row is in the list, so keep the stream open
+	Evicted   RowID    // the row that made room, if any; end its streams with FullError
 }
 
 // refusal says why a request is refused with an error.
@@ -141,7 +140,7 @@ func (l *List) answer(now time.Time, r *Request, f *FleetState, entropy func([]b
 
 	// If adding the member fails, the answer becomes "pending". So prepare a challenge for that answer.
 	// A machine that is already a member is not added again, so its challenge stays unused.
-	result := Result{Row: id, Outcome: wire.JoinApproved, AddMember: !member, HasChallenge: !member}
+	result := Result{Row: id, Outcome: wire.JoinApproved, AddMember: !member}
 	entropy(result.Challenge[:])
 	return result
 }
@@ -149,7 +148,7 @@ func (l *List) answer(now time.Time, r *Request, f *FleetState, entropy func([]b
 // enqueue adds or updates the row of a request, and auto-approves it if allowed.
 func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]byte)) Result {
 	id := RowID{ID: r.ID, Key: r.Key}
-	result := Result{Row: id, Outcome: wire.JoinPending, Waits: true, HasChallenge: true}
+	result := Result{Row: id, Outcome: wire.JoinPending, Waits: true}
 
 	row := l.find(id)
 	switch {

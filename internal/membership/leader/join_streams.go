@@ -94,7 +94,7 @@ func (j *Joins) carryOut(ctx context.Context, r enrollment.Request, decision enr
 
 	if answer.Outcome == wire.JoinPending {
 		answer.Challenge = decision.Challenge
-		answer.HasChallenge = decision.HasChallenge
+		answer.HasChallenge = true
 	}
 	return answer
 }
