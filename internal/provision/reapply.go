@@ -9,9 +9,6 @@ import (
 	"pace-node/internal/queue"
 )
 
-// This file answers the operator's "pacectl apply". The type leader is the queue of machines that wait for the helper.
-// A node creates a new queue for each raft term in which it leads.
-
 // Reapply answers "pacectl apply": it runs the helper and the bundle again for a machine.
 func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyRequest) (api.Done, error) {
 	l, member, err := s.leaderFor(ctx, r.ID)
