@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
@@ -10,6 +11,8 @@ import (
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/review"
 	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/slicesx"
 )
@@ -76,4 +79,32 @@ func mayGoToAll(s *session.Session, p review.Proposal) bool {
 	toAll := review.Proposal{Archive: p.Archive, Selected: f.Summary}
 	lacking := toAll.Count(func(c api.PushCount) bool { return f.Push(c.Target).Archive != p.Archive })
 	return lacking > 0 && len(toAll.Reasons(f)) == 0
+}
+
+// likelyCauses says what has changed on the machines of a failed push, since an earlier push of its files worked.
+// Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The cause may be what #4 has done to the machine.
+func likelyCauses(f *session.Fleet, failed api.Pushed) (causes []string) {
+	worked := f.Push(failed.Restores)
+	between := 0                      // the number of the newest push with other files
+	for _, push := range f.Pushes() { // newest first
+		if push.Archive != failed.Archive {
+			between = cmp.Or(between, push.Number)
+		} else if between != 0 && push.Outcome != api.PushStopped {
+			worked = f.Push(cmp.Or(worked.Number, push.Number))
+			causes = append(causes, fmt.Sprintf("These are the files of #%d, so the cause may be what #%d has left "+
+				"behind with its scripts. Clean that up and retry, or push files that clean it up.",
+				push.Number, between))
+			break
+		}
+	}
+	if worked.Number == 0 {
+		return nil
+	}
+
+	if names := review.SecretsSetSince(f, worked, failed.Only); len(names) > 0 {
+		cause := fmt.Sprintf("These secrets were set since #%d, and may not fit its files: %s.",
+			worked.Number, ui.ListUpTo(names, fleet.MaxSecrets))
+		causes = slices.Insert(causes, 0, cause)
+	}
+	return causes
 }
