@@ -42,11 +42,14 @@ func (c *Confirmer) Finish(options Options) error {
 	return cmp.Or(labelErr, c.report(survey))
 }
 
+// surveyCounts has the numbers of machines by which two surveys are compared.
+type surveyCounts struct{ following, behind, conflicting int }
+
 // awaitMachines returns when all machines follow, or when waiting longer is unlikely to bring more.
 func (c *Confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 	began := time.Now()
-	var previous [3]int // the last survey's counts
-	shown := 0          // the number of following machines in the last progress message
+	var previous surveyCounts
+	shown := 0 // the number of following machines in the last progress message
 	for async.Sleep(c.session.Ctx, surveyPause) {
 		survey, err := c.survey()
 		overdue := time.Since(began) >= followTime
@@ -69,7 +72,9 @@ func (c *Confirmer) awaitMachines() (*api.RecoverySurvey, error) {
 
 		// One survey can miss a machine whose session has just closed. So believe only two in a row that agree.
 		// If the counts keep changing, stop waiting for that after searchTime plus followTime.
-		counts := [3]int{survey.Following, len(survey.Behind), len(survey.Conflicting)}
+		counts := surveyCounts{
+			following: survey.Following, behind: len(survey.Behind), conflicting: len(survey.Conflicting),
+		}
 		settled := counts == previous || time.Since(began) >= searchTime+followTime
 		previous = counts
 
