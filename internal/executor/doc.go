@@ -12,7 +12,8 @@
 // Under systemd, the node has no privileges, and the executor runs in a root unit of its own. Elsewhere it runs inside
 // the node. To audit it, read in this order:
 //
-//   - socket.go: the root unit's entry point, and every request that it accepts
+//   - rootunit.go and socket.go: the root unit's entry point, and how it reads requests
+//   - protocol.go and dispatch.go: every request that it accepts
 //   - package trust: the trusted keys, this machine's fleet, id and labels, and whether a bundle is for this machine
 //   - applier.go, state.go and store.go: what is remembered, and how an attempt resumes after a restart
 //   - start.go, folders.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
