@@ -1,6 +1,8 @@
 package executor
 
 import (
+	"errors"
+
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/run"
@@ -36,7 +38,7 @@ type (
 	Reply struct {
 		Status   Status         `json:"status"`
 		Error    string         `json:"error"`
-		Refusal  string         `json:"refusal"` // a key of Refusals
+		Refusal  string         `json:"refusal"` // see RefusalNamed
 		Chunk    messages.Chunk `json:"chunk,omitzero"`
 		Deferral string         `json:"deferral,omitempty"`
 
@@ -73,9 +75,39 @@ const (
 	MethodLeave         Method = "leave"    // delete the secrets, because the machine has left its fleet
 )
 
-// Refusals names the errors that errors.Is must still recognize on the node's side of the socket.
-var Refusals = map[string]error{
-	"no-keys": trust.ErrNoKeys, "untrusted": trust.ErrUntrusted, "fleet": trust.ErrFleet,
-	"older": trust.ErrOlder, "damaged": signed.ErrDamaged, "busy": ErrBusy, "identity": trust.ErrIdentity,
-	"not-selected": trust.ErrNotSelected, "cannot-adopt": ErrCannotAdopt, "not-staged": largefiles.ErrNotStaged,
+// refusals names the errors that errors.Is must still recognize on the node's side of the socket.
+var refusals = []struct {
+	name string
+	err  error
+}{
+	{"no-keys", trust.ErrNoKeys},
+	{"untrusted", trust.ErrUntrusted},
+	{"fleet", trust.ErrFleet},
+	{"older", trust.ErrOlder},
+	{"damaged", signed.ErrDamaged},
+	{"busy", ErrBusy},
+	{"identity", trust.ErrIdentity},
+	{"not-selected", trust.ErrNotSelected},
+	{"cannot-adopt", ErrCannotAdopt},
+	{"not-staged", largefiles.ErrNotStaged},
+}
+
+// RefusalNamed returns the error that a Reply.Refusal stands for, or nil.
+func RefusalNamed(name string) error {
+	for _, refusal := range refusals {
+		if refusal.name == name {
+			return refusal.err
+		}
+	}
+	return nil
+}
+
+// nameOfRefusal returns the Reply.Refusal for err, or "" if err is no refusal.
+func nameOfRefusal(err error) string {
+	for _, refusal := range refusals {
+		if errors.Is(err, refusal.err) {
+			return refusal.name
+		}
+	}
+	return ""
 }

@@ -98,11 +98,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 		answer.Error = clip.Error(err.Error())
 		answer.NoRoom, _ = errors.AsType[*durable.NoRoomError](err)
 		answer.Unlabeled, _ = errors.AsType[*list.UnlabeledError](err)
-	}
-	for name, refusal := range Refusals {
-		if errors.Is(err, refusal) {
-			answer.Refusal = name
-		}
+		answer.Refusal = nameOfRefusal(err)
 	}
 	_ = json.NewEncoder(conn).Encode(answer) // The caller reports a missing reply.
 }

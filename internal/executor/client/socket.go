@@ -30,7 +30,7 @@ func (e remoteError) Unwrap() error {
 	if e.reply.Unlabeled != nil {
 		return e.reply.Unlabeled
 	}
-	return executor.Refusals[e.reply.Refusal]
+	return executor.RefusalNamed(e.reply.Refusal)
 }
 
 // socketClient calls the root unit.
