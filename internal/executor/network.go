@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/format/clip"
+	"pace-node/internal/format/messages"
 	"pace-node/internal/util/async"
 )
 
@@ -26,6 +27,13 @@ const (
 	networkTimeout = 2 * time.Minute
 	networkPoll    = 500 * time.Millisecond
 )
+
+// confirmation is the result of the node's network test, for one phase of one attempt.
+type confirmation struct {
+	Attempt int64
+	Phase   messages.Phase
+	Problem string // empty if the network works
+}
 
 // reconnect waits after a boot, until this machine has its network and reaches the fleet as before.
 // Waiting for the fleet covers a switch or router that starts more slowly than the machine.
