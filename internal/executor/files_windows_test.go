@@ -35,10 +35,11 @@ func placeAndRevertOnWindows(t *testing.T) {
 	key, home, shop := bundletest.NewKey(t), trust.Locate(t.TempDir()), t.TempDir()
 	must(home.Trust(t.Context(), key.Public))
 	var applyErr error
-	options := executor.Options{Exec: func(context.Context, string, []string, io.Writer) error {
+	var options executor.Options
+	options.Exec = func(context.Context, string, []string, io.Writer) error {
 		defer func() { applyErr = nil }() // The previous apply succeeds.
 		return applyErr
-	}}
+	}
 	options.CopyLimits = placing.CopyLimits{Original: 100, Edit: 100, Total: 1000, Count: 10}
 	machine := client.New(home, options)
 	defer machine.Close()

@@ -41,7 +41,7 @@ func TestWindowsSharesOnlyUntouchedLargeFiles(t *testing.T) {
 		}
 		return nil
 	}
-	machine := client.New(home, executor.Options{Exec: exec})
+	machine := client.New(home, executor.Options{ForTests: executor.ForTests{Exec: exec}})
 	defer machine.Close()
 
 	errFails := errors.New("apply fails")

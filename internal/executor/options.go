@@ -19,22 +19,28 @@ type Options struct {
 	ConfirmTimeout time.Duration // for the network to work after apply; 0 means 5 minutes
 	Power          Power         // nil never reboots
 	Log            *slog.Logger  // gets one line per phase; may be nil
+
+	ForTests
+
+	// ownCgroup means that no other program shares this process's cgroup. Any other process in the cgroup was
+	// therefore started by a script, and can be reported as that script's daemon.
+	ownCgroup bool
+}
+
+// ForTests has the Options by which a test replaces parts of the machine. The program sets none of them.
+type ForTests struct {
 	// Exec runs a script, given its full path and its PACE_ variables. Nil starts a real process.
 	Exec func(ctx context.Context, script string, env []string, out io.Writer) error
 	// RunProcess runs the program of a Command. Nil starts a real process.
 	RunProcess func(context.Context, process.Command) (process.Result, error)
 	// SpaceOf measures the disk that holds a path. Nil means durable.SpaceOf.
 	SpaceOf func(path string) (durable.DiskSpace, error)
-	// FilesRoot is the folder that stands for "/" in the paths of a list of files. It is empty except in tests.
+	// FilesRoot is the folder that stands for "/" in the paths of a list of files.
 	FilesRoot string
-	// CopyLimits is the zero value except in tests, which make the limits small.
+	// CopyLimits limits the copies of replaced files. The zero value means the usual limits.
 	CopyLimits files.CopyLimits
 	// Failpoint is called before each step of placing files, where a test may crash. It may be nil.
 	Failpoint func(name string)
-
-	// ownCgroup means that no other program shares this process's cgroup. Any other process in the cgroup was
-	// therefore started by a script, and can be reported as that script's daemon.
-	ownCgroup bool
 }
 
 // Power reboots a machine, keeps it awake, flushes its disks and describes its network.

@@ -207,7 +207,8 @@ func (s *site) runCommand() {
 	succeed := func(context.Context, process.Command) (process.Result, error) {
 		return process.Result{End: process.Exited}, nil
 	}
-	root := client.New(trust.Locate(s.learner.Dir), executor.Options{RunProcess: succeed})
+	options := executor.Options{ForTests: executor.ForTests{RunProcess: succeed}}
+	root := client.New(trust.Locate(s.learner.Dir), options)
 	defer root.Close()
 	order := messages.RunOrder{ID: commandID, Signed: string(document), Wait: time.Second}
 	request := executor.Request{Fleet: self.Fleet, Machine: self.Machine}

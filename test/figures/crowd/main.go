@@ -74,7 +74,7 @@ func start(dir, name, seed, host, trust string) error {
 		Network:  transport.SystemNetwork{Loopback: host == loopback},
 		Entropy:  func(b []byte) { rand.Read(b) },
 		Random:   mathrand.Float64,
-		Bundles:  executor.Options{FilesRoot: filesRoot},
+		Bundles:  executor.Options{ForTests: executor.ForTests{FilesRoot: filesRoot}},
 	})
 	return err
 }
