@@ -17,7 +17,8 @@
 //   - package trust: the trusted keys, this machine's fleet, id and labels, and whether a bundle is for this machine
 //   - applier.go, state.go and store.go: what is remembered, and how an attempt resumes after a restart
 //   - start.go, folders.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
-//   - phases.go, ready.go, reboot.go, script.go, execute.go, and package scripts: running, rebooting and reverting
+//   - phases.go, ready.go, reboot.go and revert.go: the steps of an attempt
+//   - script.go, execute.go, and package scripts: running a script
 //   - files.go, and package files: placing the files that a bundle lists
 //   - package run, and diff.go: signed commands
 //
