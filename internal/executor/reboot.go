@@ -62,8 +62,8 @@ func (a *applier) rebootForward(s *state) (messages.Phase, error) {
 	if aboutToOrderReboot && !s.Now {
 		reason, output, err := a.runReady(s.Trying)
 		if err != nil {
-			s.Status.addOutput(signed.ReadyScript, output)
-			return messages.Idle, err
+			s.Status.addSection(signed.ReadyScript, output)
+			return noPhase, err
 		}
 		if reason != "" {
 			s.Status.Error = reason

@@ -93,7 +93,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 			return messages.Failed, a.ctx.Err()
 		}
 		if err != nil {
-			status.addOutput(signed.UndoScript, output)
+			status.addSection(signed.UndoScript, output)
 			status.failToRevert(err)
 			a.store.saveOrRetry(*s)
 		}
@@ -112,7 +112,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 			status.Unhealthy = ""
 			status.UnhealthyLine = ""
 		} else if err != nil {
-			status.addOutput("the previous apply", output)
+			status.addSection("the previous apply", output)
 			status.failToRevert(cmp.Or(filesErr, fmt.Errorf("the previous %w", err)))
 		}
 	}

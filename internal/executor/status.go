@@ -70,7 +70,7 @@ type Status struct {
 // appendOutput appends the output of a step of the phase Applying.
 func (s *Status) appendOutput(output string) { s.Output = clip.Tail(s.Output+output, clip.MaxOutput) }
 
-// addOutput appends the output of a script other than the attempt's own apply.
-func (s *Status) addOutput(script, output string) {
+// addSection appends the output of a script other than the attempt's own apply, under a heading.
+func (s *Status) addSection(script, output string) {
 	s.Output = clip.Tail(s.Output+"\n--- "+script+" ---\n"+clip.Tail(output, clip.MaxOutput/4), clip.MaxOutput)
 }
