@@ -15,7 +15,7 @@
 //   - rootunit.go and socket.go: the root unit's entry point, and how it reads requests
 //   - protocol.go and dispatch.go: every request that it accepts
 //   - package trust: the trusted keys, this machine's fleet, id and labels, and whether a bundle is for this machine
-//   - applier.go, state.go and store.go: what is remembered, and how an attempt resumes after a restart
+//   - applier.go, state.go, store.go and resume.go: what is remembered, and how an attempt resumes after a restart
 //   - start.go, folders.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
 //   - phases.go, ready.go, reboot.go and revert.go: the steps of an attempt
 //   - script.go, execute.go, and package scripts: running a script
