@@ -72,18 +72,21 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 		if !scriptSurvived && !wasReconnecting { // No script runs while the machine waits for its network.
 			s.Restarts++
 		}
-
-		// After a boot, wait for the network before the script starts over. If only this process has restarted during
-		// that wait, go on waiting. But a second boot ends the wait: a watchdog may keep rebooting a machine that has
-		// no network before the wait is over.
-		startsWaiting := rebooted && !wasReconnecting
-		keepsWaiting := wasReconnecting && !rebooted
-		if startsWaiting || keepsWaiting {
-			s.ResumePhase = s.Status.Phase
-			s.enter(messages.Reconnecting)
-		}
+		s.reconnectBeforeScript(rebooted, wasReconnecting)
 	default: // What was verified before the restart may no longer be true.
 		s.Restarts++
 		s.enter(messages.Confirming)
+	}
+}
+
+// reconnectBeforeScript makes a script that starts over after a boot wait for the network.
+// If only this process has restarted during that wait, it goes on. But a second boot ends the wait: a watchdog may keep
+// rebooting a machine that has no network before the wait is over.
+func (s *state) reconnectBeforeScript(rebooted, wasReconnecting bool) {
+	startsWaiting := rebooted && !wasReconnecting
+	keepsWaiting := wasReconnecting && !rebooted
+	if startsWaiting || keepsWaiting {
+		s.ResumePhase = s.Status.Phase
+		s.enter(messages.Reconnecting)
 	}
 }
