@@ -20,7 +20,7 @@
 //   - phases.go, ready.go, reboot.go and revert.go: the steps of an attempt
 //   - script.go, execute.go, and package scripts: running a script
 //   - files.go, and package files: placing the files that a bundle lists
-//   - package run, and diff.go: signed commands
+//   - package run, runs.go and diff.go: signed commands
 //
 // Package journal keeps the history. Package client is the node's side, and no part of an audit.
 //
