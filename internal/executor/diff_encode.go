@@ -10,10 +10,14 @@ import (
 	"pace-node/internal/format/messages"
 )
 
+const (
+	maxDiffPerFile  = 16 << 10 // bytes, so that one new file does not hide the lines of all others
+	maxDiffCommands = 32       // further commands are left out
+)
+
 // encodeDiff returns JSON that fits into the output of a command. It drops the lines of changes first, and then
 // changes.
 func encodeDiff(d messages.Diff) []byte {
-	const maxLines = 16 << 10 // bytes for one file, so that one new file does not hide the lines of all others
 	size := func(value any) int {
 		encoded, _ := json.Marshal(value)
 		return len(encoded) + 1
@@ -24,7 +28,7 @@ func encodeDiff(d messages.Diff) []byte {
 	for i, command := range d.Commands {
 		d.Commands[i] = clip.Head(command, clip.MaxError)
 	}
-	d.Commands = d.Commands[:min(len(d.Commands), 32)]
+	d.Commands = d.Commands[:min(len(d.Commands), maxDiffCommands)]
 	room := run.MaxOutput - size(d) - size(`"more":1000000`)
 
 	var lines []string
@@ -42,7 +46,7 @@ func encodeDiff(d messages.Diff) []byte {
 	d.More = len(all) - len(d.Changes)
 
 	for i := range d.Changes {
-		if needed := size(lines[i]); lines[i] != "" && needed <= min(room, maxLines) {
+		if needed := size(lines[i]); lines[i] != "" && needed <= min(room, maxDiffPerFile) {
 			room -= needed
 			d.Changes[i].Lines = lines[i]
 			d.Changes[i].Notes = all[i].Notes
