@@ -1,6 +1,6 @@
 package cli
 
-// This file checks only that a command has a selector. Package session defines selectors, and finds the machines.
+// This file declares how a command takes a selector. Package session defines selectors, and finds the machines.
 
 import (
 	"math"
@@ -23,6 +23,26 @@ func takesMachines(cmd *cobra.Command) {
 	cmd.Flags().Bool("all", false, "select every machine")
 	cmd.Args = checkSelector
 	explainSelector(cmd)
+}
+
+// takesMachinesOrThisOne makes a command take a selector, and act on the machine where it runs if it gets none.
+func takesMachinesOrThisOne(cmd *cobra.Command) {
+	takesMachines(cmd)
+
+	// The annotations say where the command runs. With handlesVia, it runs on the workstation even with --via, and only
+	// its requests go over ssh. So the hold records the operator's own login, and not the account on the ssh host.
+	cmd.Annotations = handlesVia
+	cmd.Args = func(cmd *cobra.Command, words []string) error {
+		if all, _ := cmd.Flags().GetBool("all"); all {
+			return takes(0, 0)(cmd, words)
+		}
+		if len(words) == 0 {
+			// Only now is it known that no machines are selected. Switch the annotations, so that actsOnThisMachine
+			// returns true from here on.
+			cmd.Annotations = thisMachineOrVia
+		}
+		return takes(0, math.MaxInt)(cmd, words)
+	}
 }
 
 func explainSelector(cmd *cobra.Command) {
