@@ -40,7 +40,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 	if len(gone) == 0 {
 		return s.UI.Done(&api.Done{Text: "There is no learner to remove."}, nil)
 	}
-	if err := confirmRemovals(s, f, gone, yes); err != nil {
+	if err := confirmRemovals(s, f, gone, questionForList(f, gone), yes); err != nil {
 		return err
 	}
 
