@@ -2,13 +2,10 @@ package cli
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
@@ -17,7 +14,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/machine/config"
-	"pace-node/internal/util/durations"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -153,49 +149,6 @@ func logAbout(s *session.Session, f *session.Fleet, m member, start time.Time) [
 	return entries
 }
 
-// historyFromVoters prints what the voters know of a machine that cannot be asked.
-func historyFromVoters(s *session.Session, f *session.Fleet, m member, start time.Time, why string) error {
-	entries := logAbout(s, f, m, start)
-	for _, change := range changesFor(s, f, m) {
-		if change.At >= start.Unix() {
-			entries = append(entries, change)
-		}
-	}
-	slices.SortStableFunc(entries, func(x, y api.AuditEntry) int { return cmp.Compare(y.At, x.At) })
-
-	signers := signing.FetchNames(s, f)
-	return s.UI.Print(&api.MachineHistory{ID: m.ID, Unavailable: why, Log: entries}, func(t *ui.Text) {
-		t.Line("%s", ui.Yellow(why+"."))
-		t.Line("Each machine keeps its own history. The voters know what was meant for it, but not all that it did.")
-		t.Line("\nPush: %s. Configuration: %s.\n", pushOf(m), describeState(m))
-		printLog(t, entries, signers, dayAndTime)
-	})
-}
-
-// changesFor returns the pushes and the current secrets that select a machine now, as entries of the log.
-// The log's own entries about pushes and secrets do not list their machines, so logAbout cannot find them.
-func changesFor(s *session.Session, f *session.Fleet, m member) (entries []api.AuditEntry) {
-	add := func(did, detail, signer string, at int64) {
-		entries = append(entries, api.AuditEntry{At: at, Did: did, Detail: detail, Signer: signer})
-	}
-	for _, push := range f.PushesFor(m) {
-		add(fleet.ActionPush, session.DescribePush(push), push.Signer, push.At)
-	}
-
-	known, err := session.Fetch(s, api.ListSecrets)
-	if err != nil {
-		s.UI.Note("cannot list the secrets: %v", err)
-		return entries
-	}
-	for _, secret := range known.Secrets {
-		if session.Selects(secret.To, m) {
-			signedAt := secret.Serial // A serial is a version number, but also roughly the signing time.
-			add(fleet.ActionSetSecret, secret.Name, secret.Signer, signedAt)
-		}
-	}
-	return entries
-}
-
 // dayAndTime returns a local time such as "Tue 14:02". If the weekday would be ambiguous, it gives the date.
 func dayAndTime(at time.Time) string {
 	age := time.Since(at)
@@ -206,45 +159,4 @@ func dayAndTime(at time.Time) string {
 		return at.Format("Mon 15:04")
 	}
 	return at.Format("2006-01-02 15:04")
-}
-
-// addSinceFlag declares --since. Once the flags are parsed, start returns the earliest time to show.
-// Without --since, that is the Unix epoch.
-func addSinceFlag(cmd *cobra.Command) (start func() time.Time) {
-	value := sinceValue{at: time.Unix(0, 0)}
-	cmd.Flags().Var(&value, "since",
-		"show only what happened since `WHEN`: a duration such as 2h or 7d, a date or a weekday")
-	return func() time.Time { return value.at }
-}
-
-// sinceValue implements pflag.Value.
-type sinceValue struct {
-	typed string
-	at    time.Time
-}
-
-func (s *sinceValue) Type() string   { return "time" }
-func (s *sinceValue) String() string { return s.typed }
-
-func (s *sinceValue) Set(text string) error {
-	at, err := parseSince(text, time.Now())
-	*s = sinceValue{typed: text, at: at}
-	return err
-}
-
-// parseSince reads a duration before now, a date, or the latest weekday of that name. Days begin at local midnight.
-func parseSince(text string, now time.Time) (time.Time, error) {
-	for back := range 7 {
-		day := time.Date(now.Year(), now.Month(), now.Day()-back, 0, 0, 0, 0, now.Location())
-		if strings.EqualFold(text, day.Format("Monday")) || strings.EqualFold(text, day.Format("Mon")) {
-			return day, nil
-		}
-	}
-	if day, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
-		return day, nil
-	}
-	if span, err := durations.Parse(text); err == nil && span >= 0 {
-		return now.Add(-span), nil
-	}
-	return now, errors.New("expected a duration such as 2h or 7d, a date such as 2026-03-31, or a weekday")
 }
