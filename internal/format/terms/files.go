@@ -1,0 +1,11 @@
+package terms
+
+// Names of the executor's files. Under systemd, the executor runs in a unit of its own, the root unit, which has its
+// own folders. Elsewhere, these files are in the node's state directory.
+const (
+	TrustedKeysFile = "trusted-keys" // keys that may sign bundles
+	KeyHistoryFile  = "key-history"  // keys that were ever trusted, so that an old invite cannot undo a key's removal
+	SignersFile     = "signers"      // the version of the fleet's signer list that TrustedKeysFile follows
+	KeysLockFile    = "keys.lock"    // locked while a process changes the trusted keys
+	BundleDir       = "bundle"       // unpacked bundles and the last result
+)
