@@ -1,6 +1,8 @@
 package fleet
 
 import (
+	"errors"
+
 	"pace-node/internal/format/terms"
 )
 
@@ -13,8 +15,8 @@ type Origin = terms.Origin
 type LabelEdit = terms.LabelEdit
 
 func checkSecretName(name string) *refusal {
-	if problem, hint := terms.SecretNameProblem(name); problem != "" {
-		return refuse(hint, "%s", problem)
+	if invalid, ok := errors.AsType[*terms.SecretNameError](terms.CheckSecretName(name)); ok {
+		return refuse(invalid.Hint, "%s", invalid.Problem)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package terms
 // This file checks the form of what names a thing: a secret's name, a generated id, or a digest.
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 
@@ -16,24 +15,22 @@ var (
 	windowsDevice = regexp.MustCompile(`^(con|prn|aux|nul|com\d|lpt\d)(\.|$)`)
 )
 
-// SecretNameProblem checks that a secret's name is a plain file name on every system. If not, it returns the problem
-// and a hint. Otherwise both are "".
-// The texts never quote the name, because somebody may have typed the secret's value in place of its name.
-func SecretNameProblem(name string) (problem, hint string) {
+// SecretNameError says why a secret cannot have a name.
+// It never quotes the name, because somebody may have typed the secret's value in place of its name.
+type SecretNameError struct{ Problem, Hint string }
+
+func (e *SecretNameError) Error() string { return e.Problem + ". " + e.Hint }
+
+// CheckSecretName returns a *SecretNameError unless a secret's name is a plain file name on every system.
+func CheckSecretName(name string) error {
 	switch {
 	case !secretName().MatchString(name):
-		return "the secret's name is not valid",
-			"Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them."
+		return &SecretNameError{
+			Problem: "the secret's name is not valid",
+			Hint:    "Use up to 64 lower-case letters and digits, with dots, underscores or hyphens between them.",
+		}
 	case windowsDevice.MatchString(name):
-		return "the secret's name means a device on Windows", "Choose another name."
-	}
-	return "", ""
-}
-
-// CheckSecretName returns the SecretNameProblem as an error, or nil.
-func CheckSecretName(name string) error {
-	if problem, hint := SecretNameProblem(name); problem != "" {
-		return fmt.Errorf("%s. %s", problem, hint)
+		return &SecretNameError{Problem: "the secret's name means a device on Windows", Hint: "Choose another name."}
 	}
 	return nil
 }
