@@ -15,6 +15,7 @@ const maxVisits = 16
 
 // Greet exchanges a Hello with the machine that has the key, on the open session or else at one of the endpoints.
 // Each machine then knows whether the other has a confirmation to show.
+// If the Hello fails on an open session, Greet returns that session with the error, so that the caller can close it.
 func (m *Manager) Greet(ctx context.Context, key identity.PublicKey, endpoints ...string) (*transport.Session, error) {
 	session := m.Hub.ByKey(key)
 	if session == nil {

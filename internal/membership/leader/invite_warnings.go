@@ -55,7 +55,7 @@ type refusedUse struct {
 	at  time.Time
 }
 
-// noteRefusedUse makes status warn. The invite must be genuine, or any stranger could cause that warning.
+// noteRefusedUse makes "pacectl status" warn. The invite must be genuine, or any stranger could cause that.
 func (s *Service) noteRefusedUse(r api.InviteUse) {
 	if term := s.Current(); term != nil {
 		term.mu.Lock()

@@ -82,7 +82,7 @@ func (s *Service) tryInvite(ctx context.Context, status *membership.Status, key 
 		return "", enrollment.FleetFullError()
 	}
 
-	// Ask sends the request to the leader. A refusal by the leader is final, so it goes into the answer.
+	// Ask sends the request to the leader. A refusal by the leader is final, so it is not returned as an error.
 	err = s.Ask(ctx, use)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeRefusedByRule {
 		return refusal.Text, nil

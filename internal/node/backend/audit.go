@@ -58,11 +58,12 @@ func describeEntry(e fleet.AuditEntry, state *fleet.View, removed map[string]str
 		}
 	}
 
-	// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
 	var run string
 	if e.What == fleet.ActionRun { // Other entries have a group too, such as a stop.
 		run = e.Group
 	}
+
+	// The two types use What differently. e.What is the action, such as approve, and the API calls that Did.
 	return api.AuditEntry{
 		At: e.At, Revision: e.Revision, By: e.By, ByName: actor.Name, Subject: e.Subject, Name: subject.Name,
 		Did: e.What, What: strings.TrimSpace(e.Subject + " " + e.Detail), Detail: e.Detail, LastLine: e.LastLine,
