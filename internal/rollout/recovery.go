@@ -2,8 +2,8 @@ package rollout
 
 // This file acts on the data that machines have, and that a recovered fleet has lost. It also tells the operator.
 //
-// The machines' answers stay in the leader's memory. Only two facts are committed, because they must hold while the
-// machine is switched off: that a secret is superseded, and that the machine knows of a signer's lost removal.
+// The leader learns of that data from its survey, which stays in memory. Only two facts are committed: that a secret is
+// superseded, and that a machine knows of a signer's lost removal. They must hold while that machine is switched off.
 //
 // If an operator sets a lost secret again for fewer machines, the other machines that report it must delete it.
 
