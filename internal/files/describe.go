@@ -1,6 +1,6 @@
 package files
 
-// This file words what has happened to a path, for an attempt's output.
+// This file describes what has happened to a path, for an attempt's output.
 
 import (
 	"fmt"
