@@ -30,7 +30,7 @@ func takesMachinesOrThisOne(cmd *cobra.Command) {
 	takesMachines(cmd)
 
 	// The annotations say where the command runs. With handlesVia, it runs on the workstation even with --via, and only
-	// its requests go over ssh. So the hold records the operator's own login, and not the account on the ssh host.
+	// its requests go over ssh. So a hold records the operator's own login, and not the account on the ssh host.
 	cmd.Annotations = handlesVia
 	cmd.Args = func(cmd *cobra.Command, words []string) error {
 		if all, _ := cmd.Flags().GetBool("all"); all {
