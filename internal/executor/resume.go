@@ -80,8 +80,8 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 }
 
 // reconnectBeforeScript makes a script that starts over after a boot wait for the network.
-// If only this process has restarted during that wait, it goes on. But a second boot ends the wait: a watchdog may keep
-// rebooting a machine that has no network before the wait is over.
+// If only this process has restarted during that wait, the wait continues. But a second boot ends it: a watchdog may
+// keep rebooting a machine that has no network before the wait is over.
 func (s *state) reconnectBeforeScript(rebooted, wasReconnecting bool) {
 	startsWaiting := rebooted && !wasReconnecting
 	keepsWaiting := wasReconnecting && !rebooted

@@ -140,7 +140,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 
 // runPrevious runs before-files and apply of the last good bundle. It fails if that bundle may no longer run here, even
 // if it has no scripts, because the machine has not got that bundle's files back either.
-// It calls between after before-files.
+// The function between runs after before-files, and before apply.
 func (a *applier) runPrevious(s *state, between func()) (string, error) {
 	previous := s.LastGood
 	if _, err := a.runner.mayRun(previous); err != nil {
