@@ -49,8 +49,8 @@ func (s systemd) createAccount(ctx context.Context, report *host.Report) error {
 	return nil
 }
 
-// removeAccount also removes the groups beside a package. Their members must not manage this machine's next fleet.
-// It leaves what comes from a directory service such as LDAP.
+// removeAccount removes the service's account and groups, even if a package is installed. The groups' members must not
+// manage this machine's next fleet. It leaves what comes from a directory service such as LDAP.
 func (s systemd) removeAccount(ctx context.Context, report *host.Report) error {
 	isLocal := func(file, name string) bool {
 		text, _ := os.ReadFile(s.root + file)

@@ -1,5 +1,7 @@
 package linux
 
+// This file writes and removes the unit files of a bare install, which is one without the deb or rpm package.
+
 import (
 	"context"
 	"errors"
