@@ -37,7 +37,8 @@ func (w *work) removeFolders() {
 	var kept []string
 	for _, folder := range slices.Backward(slices.Sorted(slices.Values(w.ledger.Folders))) { // subfolders first
 		keepsUsersOut := w.pass.Windows && !isAtOrBelow(folder, listed)
-		if needed[folder] || keepsUsersOut || w.stopped() || !w.Tree.RemoveEmptyFolder(folder) {
+		mustStay := needed[folder] || keepsUsersOut
+		if mustStay || w.stopped() || !w.Tree.RemoveEmptyFolder(folder) {
 			kept = append(kept, folder)
 		}
 	}
