@@ -30,6 +30,7 @@ func (p *player) dropVoters(st step) {
 		return
 	}
 
+	term := leader.Metric("pace_consensus_term")
 	var off []*sim.Machine
 	for _, i := range slices.Compact([]int{st.machine, st.number}) {
 		m := p.Machines[i]
@@ -51,7 +52,10 @@ func (p *player) dropVoters(st step) {
 	mayEnd := leader.View().Len() <= 2 && p.leaving[membership{fleetID, leader.Key()}]
 	next := p.workingLeader(fleetID)
 	p.require(next != nil || mayEnd, leader, "has lost its fleet's majority by a command")
-	if next == leader { // A change of leader may have interrupted a command.
+
+	// A change of leader may have interrupted a command. Compare the terms too, because a voter with a full disk
+	// hands leadership straight back.
+	if next == leader && leader.Metric("pace_consensus_term") == term {
 		for _, m := range off {
 			p.require(leader.Entry(m).Role != fleet.RoleVoter, m, "is off, but has kept its vote despite a command")
 		}
