@@ -109,10 +109,12 @@ func (m *FSM) move(on Trigger, action Action) {
 	}
 
 	m.avoidAfter(on, action.Revoked)
-	// Rebuild closes this machine's copy of the fleet's state, and a queued order to merge came from that copy.
-	// So drop the order. If it still holds, the new copy reports it again.
+	// Rebuild closes this machine's copy of the fleet's state, and a queued merge, promotion or demotion came from that
+	// copy. So drop those triggers. The caller reports each of them again for as long as it holds.
 	if transition.Rebuild {
-		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == MergedInto })
+		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool {
+			return e.Trigger == MergedInto || e.Trigger == Promoted || e.Trigger == Demoted
+		})
 	}
 	m.closeRequest()
 

@@ -46,12 +46,12 @@ type Move struct {
 func (m *Manager) Move(ctx context.Context, move Move) error {
 	from := m.Status()
 
-	// A move that cannot be saved is retried, which can take hours on a full disk.
-	// By then, a recovery may no longer be needed.
-	if move.Transition.On == formation.Recovered && from.HasLeader() {
-		m.Env.Log.Warn("Cancelled the recovery, because the fleet has a leader again")
-		m.Env.Board.Clear(conditions.FormationMoveRefused)
-		return nil
+	if move.Transition.On == formation.Recovered {
+		if reason := whyCancelRecovery(from); reason != "" {
+			m.Env.Log.Warn("Cancelled the recovery, because " + reason)
+			m.Env.Board.Clear(conditions.FormationMoveRefused)
+			return nil
+		}
 	}
 
 	// Delete the secrets before saving the move, so that a crash cannot leave them behind. If the node crashes in
@@ -89,6 +89,19 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	m.Env.Board.Clear(conditions.FormationMoveRefused)
 	m.logMove(move, from)
 	return nil
+}
+
+// whyCancelRecovery says why this machine must no longer recover its fleet, or returns "".
+// A move that cannot be saved is retried, which can take hours on a full disk. Other moves may come first.
+func whyCancelRecovery(from *Status) string {
+	if from.HasLeader() {
+		return "the fleet has a leader again"
+	}
+	// A machine that has just followed another machine's recovery has no state to recover from.
+	if _, isMember := from.Self(); !isMember {
+		return "this machine no longer has a copy of the fleet's state in which it is a member"
+	}
+	return ""
 }
 
 func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason formation.Trigger) error {
