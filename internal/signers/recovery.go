@@ -84,18 +84,20 @@ func (s *Service) Accepted(fleetID string, versions []string) []string {
 }
 
 // apply has this machine accept versions of a signer list.
-// It fails only if this machine should accept a version and has not, because that version may remove a signer.
+// It fails only if this machine may lack a version that it should accept, because that version may remove a signer.
 // A list that is invalid, older or from a stranger changes nothing, and is no error.
 func (s *Service) apply(ctx context.Context, fleetID string, versions []string) error {
-	wouldChangeKeys := func() bool {
+	mayChangeKeys := func() bool {
 		chain, err := signed.ParseChain(fleetID, versions)
 		if err != nil || len(chain) == 0 {
 			return false
 		}
+
+		// Without the key history, any version may be due. Trusted itself fails on the other unreadable files.
 		_, changes, err := s.cfg.Home.PreviewSigners(chain)
-		return err == nil && changes
+		return changes || errors.Is(err, trust.ErrHistoryUnreadable)
 	}
-	if !wouldChangeKeys() {
+	if !mayChangeKeys() {
 		return nil
 	}
 
@@ -107,7 +109,7 @@ func (s *Service) apply(ctx context.Context, fleetID string, versions []string) 
 	}
 
 	// The error matters only if this machine still lacks a version that it should accept.
-	if wouldChangeKeys() {
+	if mayChangeKeys() {
 		return fmt.Errorf("it cannot apply the signer list: %w", err)
 	}
 	return nil

@@ -112,6 +112,9 @@ func (h Home) TrustOnly(ctx context.Context, key signed.Key) error {
 	return h.Trust(ctx, key)
 }
 
+// ErrHistoryUnreadable means that the file key-history exists, but cannot be read.
+var ErrHistoryUnreadable = errors.New("cannot tell which keys were removed")
+
 func (h Home) historyFile() string {
 	return filepath.Join(filepath.Dir(h.KeysFile), terms.KeyHistoryFile)
 }
@@ -120,7 +123,7 @@ func (h Home) historyFile() string {
 func (h Home) history() ([]string, error) {
 	data, err := os.ReadFile(h.historyFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("cannot tell which keys were removed: %w", err)
+		return nil, fmt.Errorf("%w: %w", ErrHistoryUnreadable, err)
 	}
 	return strings.Fields(string(data)), nil
 }

@@ -146,20 +146,44 @@ func TestARestoredVoterObeysOnlyAConfirmationFromAfterTheRestore(t *testing.T) {
 	})
 }
 
-// The executor has failed to take the removal, so only the machine's copy of the fleet's state has it.
+// missRemoval acts as if the honest machine's executor had failed to take the removal.
+// Only the machine's copy of the fleet's state has the removal then.
+func (x *removal) missRemoval() {
+	for _, name := range []string{terms.SignersFile, terms.TrustedKeysFile, terms.KeyHistoryFile} {
+		fromBeforeRemoval, err := os.ReadFile(x.thief.Path(name))
+		x.Must(err)
+		x.Must(os.WriteFile(x.honest.Path(name), fromBeforeRemoval, 0o600))
+	}
+	x.Now(trusts(x.honest, x.mallory))
+}
+
 func TestAMachineAppliesItsOwnSignerListBeforeAnOfferedOne(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x := newRemoval(s)
-		for _, name := range []string{terms.SignersFile, terms.TrustedKeysFile, terms.KeyHistoryFile} {
-			fromBeforeRemoval, err := os.ReadFile(x.thief.Path(name))
-			s.Must(err)
-			s.Must(os.WriteFile(x.honest.Path(name), fromBeforeRemoval, 0o600))
-		}
-		s.Now(trusts(x.honest, x.mallory))
+		x.missRemoval()
 
 		x.attack(time.Now().Unix())
 		s.Within(searchTime, x.refuses(x.honest, x.thief, "removed"))
 
+		x.show(x.thief, x.thief.Confirmation(x.bob, time.Now().Unix())) // control
+		s.Within(searchTime, x.honest.Follows(x.thief))
+	})
+}
+
+func TestAnUnreadableKeyHistoryDoesNotHelpARemovedSigner(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x := newRemoval(s)
+		x.missRemoval()
+		history := x.honest.Path(terms.KeyHistoryFile)
+		s.Must(os.Rename(history, history+".away"))
+		s.Must(os.Mkdir(history, 0o700)) // Not even root can read a folder as a file.
+
+		x.attack(time.Now().Unix())
+		s.During(searchTime, sim.Not(x.honest.Follows(x.thief)))
+		s.Now(x.refuses(x.honest, x.thief, terms.KeyHistoryFile))
+
+		s.Must(os.Remove(history))
+		s.Must(os.Rename(history+".away", history))
 		x.show(x.thief, x.thief.Confirmation(x.bob, time.Now().Unix())) // control
 		s.Within(searchTime, x.honest.Follows(x.thief))
 	})
