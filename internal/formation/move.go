@@ -50,6 +50,11 @@ func (m *FSM) queueTrigger(event Event) {
 		return
 	}
 
+	// A delayed demotion must not come before a recovery, because a learner deletes the secrets that it had as a voter.
+	if event.Trigger == Recovered {
+		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == Demoted })
+	}
+
 	queued := slices.ContainsFunc(m.moves.queue, func(other Event) bool { return other.Trigger == event.Trigger })
 	if !queued {
 		m.moves.queue = append(m.moves.queue, event)

@@ -97,8 +97,9 @@ func whyCancelRecovery(from *Status) string {
 	if from.HasLeader() {
 		return "the fleet has a leader again"
 	}
-	// A machine that has just followed another machine's recovery has no state to recover from.
-	if _, isMember := from.Self(); !isMember {
+	// A learner that has just followed another machine's recovery has no state to recover from.
+	// A voter needs no state, because it recovers from its whole log.
+	if _, isMember := from.Self(); !isMember && from.Mode == formation.Learner {
 		return "this machine no longer has a copy of the fleet's state in which it is a member"
 	}
 	return ""

@@ -4,6 +4,7 @@ package recovery
 // at once. A change that fails goes to the end of that queue, so the pauses in these tests choose the order.
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -60,6 +61,9 @@ func TestRecoverySucceedsAfterADelayedPromotion(t *testing.T) {
 		delayPromotion(s, lost, learner)
 		lost.Stop()
 		time.Sleep(100 * time.Second)
+
+		// A full disk may leave this file empty. The new voter then has its whole log, but has applied none of it.
+		s.Must(os.Truncate(learner.Path("consensus/applied"), 0))
 		learner.FixDisk()
 		s.Must(learner.Recover())
 		s.Equal(learner.View().Epoch(), uint64(1))
@@ -67,23 +71,25 @@ func TestRecoverySucceedsAfterADelayedPromotion(t *testing.T) {
 	})
 }
 
-// Even a moment as a learner would make the fleet's only voter delete its secrets.
-func TestDelayedDemotionDoesNotUndoARecovery(t *testing.T) {
-	sim.Run(t, func(s *sim.Sim) {
-		s.Allow("consensus-leader-silent")
-		lost, alsoLost, voter := s.ThreeVoters()
-		voter.BreakDisk(sim.DiskFull)
-		s.Must(lost.Demote(voter))
-		s.Within(time.Minute, voter.Reports(moveRefused))
-		alsoLost.Stop()
-		lost.Stop()
-		time.Sleep(70 * time.Second)
+// Even a moment as a learner would make the fleet's last voter delete its secrets.
+func TestRecoveryEndsADelayedDemotion(t *testing.T) {
+	for _, fullFor := range []time.Duration{0, time.Minute, 2 * time.Minute} {
+		sim.Sub(t, fullFor.String(), func(s *sim.Sim) {
+			s.Allow("consensus-leader-silent")
+			lost, alsoLost, voter := s.ThreeVoters()
+			voter.BreakDisk(sim.DiskFull)
+			s.Must(lost.Demote(voter))
+			s.Within(time.Minute, voter.Reports(moveRefused))
+			alsoLost.Stop()
+			lost.Stop()
+			time.Sleep(70 * time.Second)
 
-		s.Refused(voter.Recover())
-		time.Sleep(time.Minute)
-		voter.FixDisk()
-		s.Within(time.Minute, voter.Leads)
-		s.During(2*time.Minute, voter.Leads)
-		s.Equal(len(s.Log.Lines("because=demoted")), 0)
-	})
+			s.Refused(voter.Recover())
+			time.Sleep(fullFor)
+			voter.FixDisk()
+			s.Within(time.Minute, voter.Leads)
+			s.During(2*time.Minute, voter.Leads)
+			s.Equal(len(s.Log.Lines("because=demoted")), 0)
+		})
+	}
 }
