@@ -1,4 +1,4 @@
-# Prints the coverage of each package in a Go cover profile.
+# Prints the coverage of each package in a Go cover profile, and the total.
 # A line is "FILE:RANGE STATEMENTS COUNT". Each test program lists the same blocks again.
 NR > 1 {
 	package = $1
@@ -8,7 +8,11 @@ NR > 1 {
 }
 
 END {
-	for (package in statements)
+	for (package in statements) {
+		all_statements += statements[package]
+		all_covered += covered[package]
 		if (statements[package] > 0)
 			printf "%-48s %5.1f%%\n", package, 100 * covered[package] / statements[package]
+	}
+	printf "%-48s %5.1f%%\n", "total", 100 * all_covered / all_statements
 }
