@@ -142,11 +142,10 @@ func TestFloodEvictsNoSingleRequest(t *testing.T) {
 	equal(t, "rows kept", len(l.Rows(l.now)), MaxRows)
 }
 
-func TestUpdateNeedsTheLatestChallenge(t *testing.T) {
+func TestRetryNeedsTheLatestChallenge(t *testing.T) {
 	l := newLeader()
 	challenge := l.ask(1).Challenge
 	answer := func(r *Request) { r.Challenge, r.HasChallenge = challenge, true }
-	l.ask(1, from(host(7)))
 	l.ask(1, from(host(8)), answer)
 	l.ask(1, from(host(9)), answer)
 	row := l.Rows(l.now)[0]

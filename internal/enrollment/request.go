@@ -12,7 +12,7 @@ import (
 
 // This file is the leader's side of a join request. The leader keeps a waiting list, with one row for each machine.
 // A waiting machine keeps its stream open, and gets the answer "pending" until an administrator decides.
-// That answer has a random challenge. A retry must repeat the challenge, which shows that it is no replay.
+// That answer has a random challenge. A retry must repeat the challenge, which shows that it is the newest one.
 
 // Request is a join request, with what the leader knows about its sender from the connection.
 // Hello is the message with which a machine introduces itself on a new connection.
@@ -168,9 +168,10 @@ func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]
 	case row.Decision == Rejected:
 		row.Attempts++
 		return Result{Row: id, Outcome: wire.JoinRejected, Refusal: RefusalRejected}
-	case r.HasChallenge && r.Challenge == row.challenge:
-		// Only a request that repeats the current challenge updates the row. Any other request could be a replay.
-		// It still gets an answer with the current challenge, so the machine's next retry can update the row.
+	case !r.HasChallenge || r.Challenge == row.challenge:
+		// A machine that has restarted has no challenge, and may have a new name or address. Nobody else can replay
+		// its request, because validate requires a connection with the same key.
+		// A retry with an old challenge changes nothing, but gets the current challenge for its next retry.
 		l.update(now, row, r, f, entropy)
 	}
 

@@ -210,6 +210,18 @@ func TestNameFollowsTheHostName(t *testing.T) {
 	})
 }
 
+func TestWaitingMachineRestartsWithANewNameAndAddress(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b := waiting(s, sim.Named("ubuntu"))
+		b.Stop()
+		b.Addr = sim.Addr(100)
+		b.Start(sim.Named("web1"))
+		s.Soon(func() bool { return a.RequestOf(b).Name == "web1" })
+		s.Equal(a.RequestOf(b).Endpoint, b.Endpoint())
+		a.Enroll(b)
+	})
+}
+
 func logTo(log *sim.Log) sim.Option {
 	return func(c *node.Config) { c.Logger = slog.New(host.NewStderr(log, slog.LevelInfo, "text")) }
 }
