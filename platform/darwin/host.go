@@ -38,7 +38,7 @@ type system struct {
 // New returns this machine's Host.
 func New() host.Host {
 	return system{Service: host.Service{
-		Manager:     launchd{run: host.Run},
+		Manager:     launchd{run: host.Run, checkProgram: host.CheckProgram},
 		Settings:    host.EnvFile{Path: stateDir + "/pace-node.env", Mode: 0o600},
 		DefaultName: serviceName,
 		DefaultDir:  stateDir,

@@ -36,6 +36,8 @@ var plistProgram = regexp.MustCompile(`<key>ProgramArguments</key>\s*<array>\s*<
 type launchd struct {
 	root string // a prefix for system paths, in tests
 	run  host.Runner
+
+	checkProgram func(path string, alsoTrusted ...int) error // host.CheckProgram, except in tests
 }
 
 func (l launchd) plist(name string) string {
@@ -98,7 +100,7 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Re
 			"Leave it out. To limit the networks, write rules for pf.")
 	}
 	// The package's plist runs the packaged program, so r.Program matters only without that plist.
-	if err := host.CheckProgram(r.Program); err != nil && !l.packaged(r.Name) {
+	if err := l.checkProgram(r.Program); err != nil && !l.packaged(r.Name) {
 		return host.WithFix(err, err.Error(), "Run a copy that only root can change: "+
 			"sudo mkdir -p /opt/pace-node/bin && sudo install -m 755 pace-node "+packagedProgram)
 	}
@@ -115,8 +117,8 @@ func (l launchd) Prepare(_ context.Context, r host.Registration, report *host.Re
 }
 
 // CheckFile does not advise /usr/local/bin, because Homebrew gives that folder to an ordinary user.
-func (launchd) CheckFile(path string) error {
-	return host.RefuseFile(host.CheckProgram(path), path, "/Library/Pace")
+func (l launchd) CheckFile(path string) error {
+	return host.RefuseFile(l.checkProgram(path), path, "/Library/Pace")
 }
 
 func (l launchd) hasAdminGroup(ctx context.Context) bool {

@@ -19,8 +19,16 @@ import (
 	"pace-node/packaging"
 )
 
-// program is a file that only root can change.
+// program stands for a file that only root can change.
 var program, _ = filepath.EvalSymlinks("/usr/bin/env")
+
+// checkProgram accepts program whoever owns its folders, because in a container an ordinary user may own /.
+func checkProgram(path string, alsoTrusted ...int) error {
+	if path == program {
+		return nil
+	}
+	return host.CheckProgram(path, alsoTrusted...)
+}
 
 // fakeMac is a file system in a temporary folder, with a simulated launchctl.
 type fakeMac struct {
@@ -38,7 +46,7 @@ type fakeMac struct {
 func onMac(t *testing.T, test func(*testing.T, *fakeMac)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeMac{t: t, root: t.TempDir(), stopTime: 17 * time.Second, allowed: map[string]bool{}}
-		manager := launchd{m.root, m.run}
+		manager := launchd{m.root, m.run, checkProgram}
 		m.plist = manager.plist(serviceName)
 		m.Service = host.Service{
 			Manager: manager, Settings: host.EnvFile{Path: m.root + stateDir + "/env", Mode: 0o600},

@@ -30,7 +30,7 @@ func (s systemd) CheckFile(path string) error {
 	}
 
 	serviceUID, _, _ := s.account() // The service runs as that account, so the account may own the file.
-	if err := host.CheckProgram(path, serviceUID); err != nil {
+	if err := s.checkProgram(path, serviceUID); err != nil {
 		return host.RefuseFile(err, path, safeFolders)
 	}
 
