@@ -158,7 +158,7 @@ func (m *Machine) install(ctx context.Context, in installation) (_ api.Done, err
 
 	// The new key gives this machine a new id. The executor has saved the old id,
 	// and would refuse any other. So delete what it has saved.
-	if err := m.forgetIdentity(); err != nil {
+	if err := m.prepareForNewID(); err != nil {
 		return api.Done{}, err
 	}
 
