@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"pace-node/internal/format/terms"
 )
@@ -97,6 +98,32 @@ func (v *View) NameOfChange(c Change) string {
 	default: // OfApply: Name is the command's selector. Without one, show the command's id in base 36.
 		return "apply:" + cmp.Or(c.Name, strconv.FormatUint(c.Number, 36))
 	}
+}
+
+// ChangeName is what a result of NameOfChange says about its change.
+type ChangeName struct {
+	Kind      ChangeKind
+	Secret    string // the secret's name, if Kind is OfSecret or OfSecretRemoval
+	IsRemoval bool   // of a secret or a label
+}
+
+// ParseChangeName reads a result of NameOfChange, for callers that have no View.
+func ParseChangeName(name string) ChangeName {
+	rest, endsInHyphen := strings.CutSuffix(name, "-")
+	secret, isSecret := strings.CutPrefix(rest, "secret:")
+	switch {
+	case isSecret && endsInHyphen:
+		return ChangeName{Kind: OfSecretRemoval, Secret: secret, IsRemoval: true}
+	case isSecret:
+		return ChangeName{Kind: OfSecret, Secret: secret}
+	case strings.HasPrefix(name, "#"):
+		return ChangeName{Kind: OfPush}
+	case strings.HasPrefix(name, "upgrade:"):
+		return ChangeName{Kind: OfUpgrade}
+	case strings.HasPrefix(name, "apply:"):
+		return ChangeName{Kind: OfApply}
+	}
+	return ChangeName{Kind: OfLabel, IsRemoval: !strings.Contains(name, "=")}
 }
 
 // SecretOf returns the secret that a change is about. It returns an empty one if that secret has changed again.
