@@ -244,7 +244,7 @@ func packForRun(s *session.Session, folder string, exclude []string) ([]byte, er
 	packed, err := pack.ForRun(folder, filter)
 	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
 		return nil, ui.UsageError("Nothing was run. "+excludeHint,
-			"cannot pack %s: %s", folder, strings.Join(obstacles, "; "))
+			"cannot pack %s: %s", folder, strings.Join(obstacles.Texts(), "; "))
 	}
 	if err != nil {
 		return nil, ui.UsageError(runHint, "%v", err)
