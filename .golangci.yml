@@ -2,7 +2,7 @@ version: "2"
 
 linters:
   default: none
-  enable: [errcheck, govet, ineffassign, lll, staticcheck, unused]
+  enable: [errcheck, govet, ineffassign, lll, nilnesserr, staticcheck, unparam, unused]
   settings:
     errcheck:
       exclude-functions:
@@ -28,6 +28,8 @@ linters:
       - {linters: [errcheck], text: 'Set(Read|Write)?Deadline` is not checked'}
       # A test notices a failed step by its result.
       - {linters: [errcheck], path: '_test\.go$|(^|/)test/'}
+      # A test reads better if it names its values, even if all tests use the same.
+      - {linters: [unparam], path: '_test\.go$|(^|/)test/'}
       # A hostile voter can still send this field.
       - {linters: [staticcheck], text: 'SA1019: .*\.Candidate is deprecated'}
       # x/sys has no wrapper for the fsctl of macOS.

@@ -52,7 +52,7 @@ func (a *applier) facts() (FactsResult, error) {
 		return last, nil
 	}
 
-	output, err := a.runner.runScript(s.LastGood, signed.FactsScript, noReboot)
+	output, err := a.runner.runScript(s.LastGood, signed.FactsScript)
 	switch {
 	case errors.Is(err, trust.ErrNotSelected): // The machine's labels have changed, and the bundle is no longer for it.
 		a.forgetFacts()

@@ -20,7 +20,7 @@ import (
 // runReady runs the ready script of b, if b has one.
 // If the script says "not now", reason is the last line that it printed. Otherwise reason is "".
 func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
-	output, err = a.runner.runScript(b, signed.ReadyScript, noReboot)
+	output, err = a.runner.runScript(b, signed.ReadyScript)
 	if script, _ := errors.AsType[scriptError](err); script.status == scripts.ExitNotNow {
 		return cmp.Or(script.lastLine, "its ready script says not now"), output, nil
 	}

@@ -38,7 +38,7 @@ type scriptRunner struct {
 	ownCgroup    bool
 }
 
-// noReboot is a value for runScript's parameter rebootAttempt. It means that the script may not request a reboot.
+// noReboot is a value for runScriptSince's parameter rebootAttempt: the script may not request a reboot.
 const noReboot = 0
 
 // mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
@@ -84,12 +84,13 @@ func (r *scriptRunner) timeoutOf(bundle *unpacked) time.Duration {
 }
 
 // runScript runs a script of a bundle, if the bundle has it. It returns the end of the output. The error starts with
-// the script's name. rebootAttempt is the attempt for which the script may request a reboot, or noReboot.
-func (r *scriptRunner) runScript(bundle *unpacked, name string, rebootAttempt int64) (string, error) {
-	return r.runScriptSince(time.Now(), bundle, name, rebootAttempt)
+// the script's name. The script may not request a reboot.
+func (r *scriptRunner) runScript(bundle *unpacked, name string) (string, error) {
+	return r.runScriptSince(time.Now(), bundle, name, noReboot)
 }
 
 // runScriptSince is runScript for a script that shares its timeout with the steps before it, which have begun at began.
+// rebootAttempt is the attempt for which the script may request a reboot, or noReboot.
 func (r *scriptRunner) runScriptSince(
 	began time.Time, bundle *unpacked, name string, rebootAttempt int64,
 ) (string, error) {
