@@ -43,8 +43,8 @@ func purge(s *session.Session) error {
 	change, err := plan.Run(s.Ctx)
 	wasOnlyVoter := node != nil && plan.Record.IsVoter() && node.View.VotersTotal <= 1
 	if plan.Record.Established && !wasOnlyVoter {
-		change.Notes = append(change.Notes,
-			"its fleet still lists this machine. On a voter, run: sudo pacectl remove "+plan.Record.NodeID)
+		change.Notes = append(change.Notes, "its fleet still lists this machine. "+
+			"Unless it is a copy of another machine, run on a voter: sudo pacectl remove "+plan.Record.NodeID)
 	}
 	return printServiceChange(s.UI, change, err)
 }
