@@ -183,7 +183,7 @@ type invocation struct {
 	out           *journal.Recorder
 	timeout       time.Duration
 	spent         time.Duration // of timeout, by the steps before the script
-	rebootAttempt int64         // see runScript
+	rebootAttempt int64         // see runScriptSince
 }
 
 // invoke runs a script, and returns what runScript returns.
