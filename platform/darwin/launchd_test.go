@@ -196,8 +196,8 @@ func TestAdminGroupStaysUntilAPurge(t *testing.T) {
 
 func TestInstallFailures(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
-		if _, err := m.Install(t.Context(), host.Registration{Program: m.root}); err == nil {
-			t.Error("accepted a program in a temporary folder")
+		if _, err := m.Install(t.Context(), host.Registration{Program: os.DevNull}); err == nil {
+			t.Error("accepted a program that anybody can write to")
 		}
 		os.Symlink(m.root, m.root+stateDir)
 		if m.install() == nil {
