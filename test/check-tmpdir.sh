@@ -8,5 +8,5 @@ if probe=$(mktemp "$dir/pace-XXXXXX" 2>/dev/null); then
 fi
 
 echo "Cannot run programs in $dir, because it is mounted with noexec or is not writable." \
-	"Use another folder: mkdir -p ~/tmp && export TMPDIR=~/tmp" >&2
+	"Use another folder, outside any git checkout: mkdir -p ~/tmp && export TMPDIR=~/tmp" >&2
 exit 1
