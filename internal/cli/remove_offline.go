@@ -53,7 +53,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 	if back := len(gone) - len(stillGone); back > 0 {
 		s.UI.Note("keeping %s that came back just now", ui.Count(back, "machine"))
 	}
-	return removeMachines(s, f, keepHeld(s, f, stillGone, stale))
+	return removeMachines(s, f, keepHeld(s, f, stillGone, stale), false)
 }
 
 // goneLearners returns the selected learners that have been offline for long enough, and hold back no other machine.

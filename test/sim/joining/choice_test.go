@@ -235,7 +235,8 @@ func TestFleetOfOneStaysEstablished(t *testing.T) {
 			return errors.Join(m.Write(7), m.Do(api.Set.With(api.SetRequest{Name: fleet.SettingPerSource})))
 		},
 		"withdrawn pre-approval": func(m *sim.Machine) error {
-			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(api.Remove.With(api.MachineRef{ID: "x"})))
+			removal := api.Remove.With(api.RemoveRequest{ID: "x"})
+			return errors.Join(m.PreApprove("x", sim.Key(0).Public()), m.Do(removal))
 		},
 	} {
 		sim.Sub(t, name, func(s *sim.Sim) {

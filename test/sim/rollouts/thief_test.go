@@ -284,7 +284,7 @@ func TestOperatorGetsASecretPastALyingCanary(t *testing.T) {
 		s.hang(s.staged[0])
 		s.wantRuns("v1", len(s.hosts)+1) // Control: everybody waits.
 
-		s.Must(s.voter.Do(api.Remove.With(api.MachineRef{ID: s.staged[0].ID()})))
+		s.Must(s.voter.Do(api.Remove.With(api.RemoveRequest{ID: s.staged[0].ID()})))
 		s.wantProgress(planner.Stopped)
 		s.resume()
 		s.wantState(planner.UpToDate, append(s.prod, s.voter)...)
