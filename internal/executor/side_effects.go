@@ -22,8 +22,13 @@ func afterPlacing(a messages.SideEffects, outcome files.Outcome) messages.SideEf
 }
 
 // afterFailedCommand adds the paths of a former command that has failed, or that may no longer run on this machine.
-func afterFailedCommand(a messages.SideEffects, paths []string) messages.SideEffects {
-	a.Stale = appendPaths(a.Stale, paths)
+func afterFailedCommand(status Status, command ledger.DueCommand, paths []string) messages.SideEffects {
+	a := status.SideEffects
+	if command.Attempt == status.Attempt { // Only in a revert is an attempt's own command a former one.
+		a.StaleAfterRevert = appendPaths(a.StaleAfterRevert, paths)
+	} else {
+		a.Stale = appendPaths(a.Stale, paths)
+	}
 	return a
 }
 

@@ -59,6 +59,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.Reverted != "", key{api.FilesReverted, reported.Reverted})
 		add(reported.SetAside != "", key{api.FilesSetAside, reported.SetAside})
 		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
+		add(reported.StaleAfterRevert != "", key{api.FilesStaleAfterRevert, reported.StaleAfterRevert})
 		add(reported.UnhealthyBeforeAttempt, key{kind: api.UnhealthyBeforeAttempt})
 		add(reported.LockoutUntested, key{kind: api.LockoutUntested})
 	}

@@ -60,6 +60,8 @@ type SideEffects struct {
 	Replaced string `json:"replaced,omitempty"` // listed files that have other content or access now
 	Stale    string `json:"stale,omitempty"`    // files whose former command has failed, so a service may have old ones
 
+	// StaleAfterRevert is like Stale, for a command of the failed bundle itself. The revert runs that command too.
+	StaleAfterRevert string `json:"stale_after_revert,omitempty"`
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded string `json:"discarded,omitempty"`
 	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.
@@ -73,7 +75,9 @@ type SideEffects struct {
 
 // Cleaned returns SideEffects from another machine with short, printable texts.
 func (a SideEffects) Cleaned() SideEffects {
-	texts := []*string{&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.Discarded, &a.SetAside}
+	texts := []*string{
+		&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.StaleAfterRevert, &a.Discarded, &a.SetAside,
+	}
 	for _, text := range texts {
 		*text = clip.Line(signed.OneLine(*text), MaxSideEffects)
 	}
