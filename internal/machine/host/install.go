@@ -39,7 +39,8 @@ func (s Service) Install(ctx context.Context, wanted Registration) (Report, erro
 	s.Manager.OpenFirewall(ctx, wanted, &report)
 
 	if state.Offline {
-		report.Notef("the service manager is not running, so the service starts at the next boot")
+		const nextBoot = "the service manager is not running, so the service starts at the next boot"
+		report.Notef("%s", cmp.Or(state.OfflineNote, nextBoot))
 		return report, nil
 	}
 	if upToDate {

@@ -84,6 +84,7 @@ type State struct {
 	Disabled           bool   // it does not start at a boot; Start then also enables it
 	Outdated           bool   // the running program was replaced on disk
 	Offline            bool   // the service manager is not running, as in an image build
+	OfflineNote        string // what that means for the service, if the next boot may not start it
 	Start, Stop, Log   string // commands to suggest
 	RootDir            string // shows "/" as the running service sees it; "" if the service has no sandbox
 
