@@ -22,8 +22,7 @@ func inviteWarning(before *fleet.View, id string) (warning string) {
 	member, _ := before.Member(id)
 	var useless, exposed []string
 	for _, inv := range before.Invites() {
-		open := inv.Active(time.Now().Unix()) && inv.Used < inv.Uses
-		if !open || !slices.Contains(inv.Voters, member.Key) {
+		if !isOpen(inv) || !slices.Contains(inv.Voters, member.Key) {
 			continue
 		}
 
@@ -48,6 +47,9 @@ func inviteWarning(before *fleet.View, id string) (warning string) {
 	}
 	return warning
 }
+
+// isOpen reports whether a machine can still join with an invite.
+func isOpen(inv fleet.Invite) bool { return inv.Active(time.Now().Unix()) && inv.Used < inv.Uses }
 
 // refusedUse is a machine's try to join with an invite that has ended, or with a version that is too old.
 type refusedUse struct {
@@ -92,8 +94,7 @@ func (t *Term) EndingInvites() (ending []api.EndingInvite) {
 // Only a version that is too old makes the leader note a refused use of an open invite.
 func (t *Term) TooOldToJoin() (invites []string) {
 	for _, inv := range t.manager.View().Invites() {
-		isOpen := !inv.Revoked && inv.WhyEnded(time.Now().Unix()) == ""
-		if isOpen && t.hasFailingJoin(inv) {
+		if isOpen(inv) && t.hasFailingJoin(inv) {
 			invites = append(invites, inv.ID())
 		}
 	}
