@@ -126,6 +126,7 @@ func (s *scenario) installPackage() {
 	s.run(s.Target, s.install(s.Target.Upload(s.Old), settings)...)
 	s.awaitVersion(oldVersion)
 	s.contains(s.run(s.Target, s.node, "--print-surfaces"), "seed "+s.Seed)
+	s.contains(s.run(s.Target, s.pacectl, "help", "docs/recovery/voters.md#most-voters-are-lost"), "pacectl recover")
 
 	var identity struct {
 		NodeID string `json:"node_id"`
