@@ -29,6 +29,8 @@ var largeFailover = measurement{
 		{"voters-push-time", seconds, 0}, {"voters-push-failed", times, mustBeZero},
 		{"voters-push-missed", machines, mustBeZero}, {"voters-push-twice", machines, mustBeZero},
 		{"voters-push-elections", terms, 0},
+		{"voters-leader-memory", megabytes, 0}, {"voters-leader-cpu", milliseconds, 0},
+		{"voters-successor-memory", megabytes, 0}, {"voters-successor-cpu", milliseconds, 0},
 		{"voters-restart-command", seconds, 0}, {"voters-restart-online", seconds, 0},
 		{"voters-restart-elections", terms, 0},
 		{"voters-end-missed", machines, mustBeZero}, {"voters-end-twice", machines, mustBeZero},
@@ -146,6 +148,7 @@ func (f *failoverFleet) killLeaderInPush() {
 	}
 
 	leader, others := lab.Leader(f.voters...)
+	f.recordUsage("voters-leader", leader)
 	f.r.time("voters-kill-command", func() {
 		leader.Kill()
 		f.r.add("voters-kill-after", float64(f.runs().reached))
@@ -158,6 +161,14 @@ func (f *failoverFleet) killLeaderInPush() {
 	if !happensWithin(catchUpLimit, time.Second, func() bool { return len(f.runs().missed) == 0 }) {
 		f.r.Logf("%d machines still lack the push after %s", len(f.runs().missed), catchUpLimit)
 	}
+	f.recordUsage("voters-successor", f.leader())
+}
+
+// recordUsage records a voter's peak memory since its start, and its CPU time for each machine.
+func (f *failoverFleet) recordUsage(name string, voter *lab.Node) {
+	usage := lab.UsageOf(f.r, voter.PID())
+	f.r.add(name+"-memory", float64(usage.PeakMemory))
+	f.r.add(name+"-cpu", float64(usage.CPU)/float64(f.size()))
 }
 
 // pushResult describes the moment at which pacectl push has ended.
