@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"time"
@@ -12,6 +13,9 @@ import (
 
 // rpcTimeout limits one call to another voter.
 const rpcTimeout = 10 * time.Second
+
+// maxIdleConns is how many idle connections raft keeps for each voter.
+const maxIdleConns = 2
 
 // snapshotBytesPerTimeout is how many bytes of a snapshot must arrive in each rpcTimeout. With raft's default, a voter
 // on a slow link would never get a whole snapshot.
@@ -64,7 +68,7 @@ type transport struct {
 func newTransport(cfg *Config, v *validator, logger hclog.Logger) *transport {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  streamLayer{Layer: cfg.Layer, self: idAddr(cfg.NodeID)},
-		MaxPool: 2, // idle connections that are kept for each voter
+		MaxPool: maxIdleConns,
 		Timeout: rpcTimeout,
 		Logger:  logger,
 		// No pipelining. It can deadlock for good when a follower refuses entries: hashicorp/raft#612.
@@ -100,7 +104,7 @@ func (t *transport) keepsUp(id string, since time.Time, index uint64) bool {
 func (t *transport) RequestVote(
 	id raft.ServerID, to raft.ServerAddress, r *raft.RequestVoteRequest, answer *raft.RequestVoteResponse,
 ) error {
-	if err := t.NetworkTransport.RequestVote(id, to, r, answer); err != nil {
+	if err := retryStale(func() error { return t.NetworkTransport.RequestVote(id, to, r, answer) }); err != nil {
 		return err
 	}
 	return t.validator.term.check("term", answer.Term)
@@ -114,4 +118,18 @@ func (t *transport) RequestPreVote(
 		return err
 	}
 	return t.validator.term.check("term", answer.Term)
+}
+
+// retryStale repeats a request for a vote that may have failed on an idle connection from before a voter's restart.
+// Raft asks each voter only once, so a handover would fail, and leave the fleet without a leader until the next
+// election. Repeating is safe, because a voter votes for at most one candidate in a term.
+func retryStale(request func() error) error {
+	began := time.Now()
+	for retries := 0; ; retries++ {
+		err := request()
+		_, unreachable := errors.AsType[dialError](err)
+		if err == nil || unreachable || retries == maxIdleConns || time.Since(began) >= electionTimeout {
+			return err
+		}
+	}
 }
