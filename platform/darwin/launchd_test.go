@@ -196,7 +196,7 @@ func TestAdminGroupStaysUntilAPurge(t *testing.T) {
 
 func TestInstallFailures(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
-		if _, err := m.Install(t.Context(), host.Registration{Program: os.DevNull}); err == nil {
+		if _, err := m.Install(t.Context(), host.Registration{Program: "/dev/zero"}); err == nil {
 			t.Error("accepted a program that anybody can write to")
 		}
 		os.Symlink(m.root, m.root+stateDir)
