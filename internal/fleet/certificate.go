@@ -61,6 +61,16 @@ func firstDue(a, b Certificate) Certificate {
 	return a
 }
 
+// earliestDates returns dates that are safe for a machine that may use either certificate.
+// Renewals are spread at random, so the one that is due first can be the one that expires last.
+func earliestDates(a, b Certificate) Certificate {
+	dates := firstDue(a, b)
+	if a.Exists() && b.Exists() {
+		dates.Expires = min(a.Expires, b.Expires)
+	}
+	return dates
+}
+
 // CertificateInUse returns the certificate of m's last successful apply. If that apply had no certificate, or no
 // bundle runs on m any more, it returns the stored certificate.
 func (v *View) CertificateInUse(m *Member) Certificate {
@@ -121,8 +131,8 @@ func (tx *transaction) noteAnswer(m *Member, next *Provision) {
 		return
 	}
 
-	// An attempt that has no result yet may read either answer, so count the certificate that is due first.
-	deployment.AttemptCertificate = firstDue(deployment.AttemptCertificate, next.Certificate)
+	// An attempt that has no result yet may read either answer.
+	deployment.AttemptCertificate = earliestDates(deployment.AttemptCertificate, next.Certificate)
 	if next.Renewal {
 		deployment.RenewalRevision = tx.Revision()
 	}
