@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"context"
 	"time"
 
 	"pace-node/internal/executor/trust"
@@ -21,6 +22,9 @@ type Request struct {
 	Name        string `json:"name"`    // $PACE_NAME
 	Provisioned string `json:"-"`       // the folder of the helper's files, if any; copied to $PACE_PROVISIONED
 	Upgrade     string `json:"upgrade"` // $PACE_UPGRADE, the pace-node version to install; ignored if invalid
+
+	// LockProvisioned keeps the folder Provisioned unchanged while it is read. It may be nil.
+	LockProvisioned func(context.Context) (unlock func(), err error) `json:"-"`
 
 	Secrets messages.SecretUpdate `json:"secrets,omitzero"`
 	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.

@@ -64,7 +64,7 @@ type Config struct {
 	Executor *client.Client
 	Signers  *signers.Service
 	// Machine describes this machine to a command. It sets only Name, and Provisioned: the folder with the helper's
-	// files for this machine.
+	// files for this machine, with its lock.
 	Machine func() executor.Request
 	Secrets func(ctx context.Context, id string) messages.SecretUpdate // on the leader, for any machine
 	Dir     string                                                     // where folders are kept; created on first use

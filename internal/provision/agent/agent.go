@@ -206,6 +206,17 @@ func (a *Agent) Verify(digest string) error {
 	return err
 }
 
+// LockFiles waits for a running step, and keeps the configuration on disk as it is until unlock is called.
+// Without it, a reader can find no configuration, or files from two. It fails only if ctx ends.
+func (a *Agent) LockFiles(ctx context.Context) (unlock func(), err error) {
+	select {
+	case a.disk <- struct{}{}:
+		return func() { <-a.disk }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 func (a *Agent) warnDamaged(err error) {
 	a.cfg.Logger.Warn("The configuration on disk was changed or removed. Requesting it again", "why", err.Error())
 }
@@ -213,12 +224,11 @@ func (a *Agent) warnDamaged(err error) {
 // step runs work, unless the lease is invalid or this machine takes no work. Steps run one at a time.
 // work gets the id of the fleet that the lease is for.
 func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID string) error) error {
-	select {
-	case a.disk <- struct{}{}:
-		defer func() { <-a.disk }()
-	case <-ctx.Done():
-		return ctx.Err()
+	unlock, err := a.LockFiles(ctx)
+	if err != nil {
+		return err
 	}
+	defer unlock()
 
 	if a.closed {
 		return api.Busy("this node is stopping", "")
