@@ -244,6 +244,10 @@ func (s *renewalScenario) checkCertificates() {
 		if status := s.status(h); status.Status != api.Online || status.Configuration == planner.Applying {
 			continue
 		}
+		// A held machine shows as held, even if its apply still runs or has failed.
+		if d := leader.Entry(h.Machine).Deployment; d.Hold.On && (d.State.Open() || d.State.Failed()) {
+			continue
+		}
 		verdict := s.verdict()
 		namesIt := func(p api.Problem) bool { return p.Machine == h.ID() && p.Level == api.Critical }
 		if !slices.ContainsFunc(verdict.Problems, namesIt) {
