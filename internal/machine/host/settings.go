@@ -118,6 +118,11 @@ func (f EnvFile) Read() (map[string]Setting, error) {
 
 // Write replaces each name's first assignment or "#NAME=" placeholder, or else appends a line. It keeps comments.
 func (f EnvFile) Write(values map[string]string) error {
+	// Behind a link to /dev/null, the device would become a file that anybody can write.
+	if info, err := os.Stat(f.Path); err == nil && !info.Mode().IsRegular() {
+		return errors.New("it is not a regular file. If it is a link, delete that link, and try again")
+	}
+
 	entries, err := f.parse()
 	if err != nil {
 		return err

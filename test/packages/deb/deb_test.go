@@ -113,5 +113,13 @@ func TestSeedAtInstall(t *testing.T) {
 	// Nor does debconf bring back a seed that was removed.
 	h.Run("pace-node --install-service --fleet-seed=none", "dpkg-reconfigure pace-node")
 	h.Run("pace-node --print-surfaces").Field("seed").Prints("-")
+
+	// A link may switch the settings off. To store one would turn the device into a file that anybody can write.
+	h.Run("ln -sf /dev/null " + settings)
+	h.Try("pace-node --install-service --fleet-seed=10.79.0.44").Exits(1)
+	h.Try("PACE_FLEET_SEED=10.79.0.44 dpkg -i " + h.Package(kit.New, "deb")).Exits(1)
+	h.Run("test -c /dev/null", "rm "+settings, "PACE_FLEET_SEED=10.79.0.44 dpkg --configure -a")
+	h.HasSeeds("10.79.0.44:6674")
+
 	h.Run("dpkg -P pace-node", `test -z "$(debconf-show pace-node)"`)
 }
