@@ -84,7 +84,7 @@ func Open(cfg Config) (*Agent, error) {
 		cfg:     cfg,
 		node:    cfg.Node,
 		log:     limit.NewLog(cfg.Logger),
-		store:   store{dir: cfg.Dir, failpoint: cfg.Failpoint},
+		store:   store{dir: cfg.Dir, failpoint: cfg.Failpoint, inPlace: make(chan struct{}, 1)},
 		bootID:  randomID(),
 		token:   randomID(),
 		disk:    make(chan struct{}, 1),
@@ -206,12 +206,12 @@ func (a *Agent) Verify(digest string) error {
 	return err
 }
 
-// LockFiles waits for a running step, and keeps the configuration on disk as it is until unlock is called.
-// Without it, a reader can find no configuration, or files from two. It fails only if ctx ends.
+// LockFiles keeps the current configuration in place until unlock is called. It fails only if ctx ends.
+// Without it, a reader can find no configuration, or files from two. It waits for a swap, but not for other writes.
 func (a *Agent) LockFiles(ctx context.Context) (unlock func(), err error) {
 	select {
-	case a.disk <- struct{}{}:
-		return func() { <-a.disk }, nil
+	case a.store.inPlace <- struct{}{}:
+		return func() { <-a.store.inPlace }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -224,11 +224,12 @@ func (a *Agent) warnDamaged(err error) {
 // step runs work, unless the lease is invalid or this machine takes no work. Steps run one at a time.
 // work gets the id of the fleet that the lease is for.
 func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID string) error) error {
-	unlock, err := a.LockFiles(ctx)
-	if err != nil {
-		return err
+	select {
+	case a.disk <- struct{}{}:
+		defer func() { <-a.disk }()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	defer unlock()
 
 	if a.closed {
 		return api.Busy("this node is stopping", "")

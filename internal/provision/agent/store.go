@@ -78,6 +78,9 @@ func hash(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
 type store struct {
 	dir       string
 	failpoint func(string) // called between the steps, so that a test can crash the node there
+
+	// inPlace is a lock that keeps a swap and a reader of currentDir apart. Send to lock it, and receive to unlock it.
+	inPlace chan struct{}
 }
 
 func (s store) path(name string) string { return filepath.Join(s.dir, name) }
@@ -127,6 +130,9 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 
 // swap makes the staged configuration current, and keeps the one that it replaces.
 func (s store) swap() error {
+	s.inPlace <- struct{}{}
+	defer func() { <-s.inPlace }()
+
 	if s.exists(currentDir) {
 		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
