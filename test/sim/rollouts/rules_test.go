@@ -470,8 +470,8 @@ func (s *scenario) settle() {
 			s.giveLeaderTheHelper()
 			return false
 		}
-		if s.restoredVoterLacksItsBundle() && time.Since(moved) > quiet {
-			s.note("a person pushes again, for the restored voter")
+		if s.newMachineLacksItsBundle() && time.Since(moved) > quiet {
+			s.note("a person pushes again, for a machine that is new since the restore")
 			fix = s.pushWith(s.goodChange(), nil, 0)
 			return false
 		}
@@ -544,7 +544,7 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 
 	// Only these failures stop nothing, and are still never retried.
 	for m := range s.view.Members() {
-		if s.hasFailedWithBadPush(&m) {
+		if s.hasFailedWithBadPush(&m) || (skip != nil && applyWaits(status, m.ID)) {
 			continue
 		}
 		deployment := &m.Deployment
@@ -554,6 +554,14 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 		}
 	}
 	return skip
+}
+
+// applyWaits reports whether "pacectl apply" was run for the machine with this id, and still waits.
+// A second such command would wait too.
+func applyWaits(status api.FleetStatus, id string) bool {
+	return slices.ContainsFunc(status.Rollout.Changes, func(verdict planner.Verdict) bool {
+		return verdict.Change == "apply:"+id && verdict.Progress == planner.Waiting
+	})
 }
 
 // hasFailedWithBadPush reports whether a retry on m would fail again.
