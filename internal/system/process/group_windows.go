@@ -19,6 +19,13 @@ type processGroup windows.Handle
 // resumeProcess resumes a process by its handle. ResumeThread needs the thread's handle, which os/exec does not keep.
 var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProcess")
 
+// The wrappers of x/sys take these functions' buffers as a uintptr, which goes stale when Go moves the stack.
+// Call does not have that fault, because the compiler puts its buffers on the heap.
+var (
+	queryJob = kernel32.NewProc("QueryInformationJobObject")
+	setJob   = kernel32.NewProc("SetInformationJobObject")
+)
+
 // startGroup starts cmd suspended, so that it cannot have a child before it is in its job.
 // lock is nil, or a file that this process has locked. With a lock, the program gets its own handles of the job and
 // of that file. The program then keeps running, and the file stays locked, even if pace-node exits.
@@ -57,9 +64,9 @@ func newGroup() (processGroup, error) {
 	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE |
 		windows.JOB_OBJECT_LIMIT_BREAKAWAY_OK
-	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
-		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
-	if err != nil {
+	ok, _, err := setJob.Call(uintptr(job), windows.JobObjectExtendedLimitInformation,
+		uintptr(unsafe.Pointer(&limits)), unsafe.Sizeof(limits))
+	if uint32(ok) == 0 {
 		return 0, errors.Join(err, windows.CloseHandle(job))
 	}
 	return processGroup(job), nil

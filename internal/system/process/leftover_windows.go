@@ -16,10 +16,10 @@ func (g processGroup) members() (all []liveProcess) {
 		assigned, count uint32
 		pids            [64]uintptr
 	}
-	err := windows.QueryInformationJobObject(windows.Handle(g), windows.JobObjectBasicProcessIdList,
-		uintptr(unsafe.Pointer(&list)), uint32(unsafe.Sizeof(list)), nil)
+	ok, _, err := queryJob.Call(uintptr(g), windows.JobObjectBasicProcessIdList,
+		uintptr(unsafe.Pointer(&list)), unsafe.Sizeof(list), 0)
 	// ERROR_MORE_DATA means that the job has more processes than fit into the list. The list is filled anyway.
-	if err != nil && !errors.Is(err, windows.ERROR_MORE_DATA) {
+	if uint32(ok) == 0 && !errors.Is(err, windows.ERROR_MORE_DATA) {
 		return nil
 	}
 

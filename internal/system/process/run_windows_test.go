@@ -111,3 +111,29 @@ func TestProgramGetsTheCurrentVariables(t *testing.T) {
 		}
 	}
 }
+
+// atDepth calls do below this number of small stack frames.
+func atDepth(frames int, do func()) {
+	if frames == 0 {
+		do()
+		return
+	}
+	atDepth(frames-1, do)
+}
+
+// At a few depths, Go moves the stack just before the system call. Windows must still get the buffer's true address.
+func TestGroupHasItsMembersAtEveryStackDepth(t *testing.T) {
+	program, err := start(exec.Command(os.Args[0], "sleep"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.finish()
+
+	for depth := range 1000 {
+		found := make(chan int)
+		go atDepth(depth, func() { found <- len(program.group.members()) })
+		if <-found == 0 {
+			t.Fatalf("the running program is missing at depth %d", depth)
+		}
+	}
+}
