@@ -18,7 +18,7 @@ func pipeHasData(pipe *os.File, timeout time.Duration) bool {
 		var unread uint32
 		// The zeros leave out the buffer and all other results. The call returns 0 if it fails, as for a closed pipe.
 		isOpen, _, _ := peekNamedPipe.Call(pipe.Fd(), 0, 0, 0, uintptr(unsafe.Pointer(&unread)), 0)
-		if isOpen == 0 || unread > 0 || time.Now().After(end) {
+		if uint32(isOpen) == 0 || unread > 0 || time.Now().After(end) {
 			return unread > 0
 		}
 	}

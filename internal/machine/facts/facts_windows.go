@@ -33,7 +33,7 @@ func systemFacts() map[string]any {
 	facts["booted"] = bootTime(time.Now().Add(-windows.DurationSinceBoot()))
 
 	memory := memoryStatus{Length: uint32(unsafe.Sizeof(memoryStatus{}))}
-	if ok, _, _ := globalMemoryStatusEx.Call(uintptr(unsafe.Pointer(&memory))); ok != 0 {
+	if ok, _, _ := globalMemoryStatusEx.Call(uintptr(unsafe.Pointer(&memory))); uint32(ok) != 0 {
 		facts["memory"] = memory.TotalPhys // bytes
 	}
 	return facts

@@ -61,8 +61,8 @@ func flushHive(name string) error {
 	}
 	defer key.Close()
 
-	if status, _, _ := regFlushKey.Call(uintptr(key)); status != 0 {
-		return windows.Errno(status)
+	if status, _, _ := regFlushKey.Call(uintptr(key)); uint32(status) != 0 {
+		return windows.Errno(uint32(status))
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ func (g processGroup) adopt(process windows.Handle, lock *os.File) error {
 		}
 	}
 
-	if status, _, _ := resumeProcess.Call(uintptr(process)); status != 0 {
+	if status, _, _ := resumeProcess.Call(uintptr(process)); uint32(status) != 0 {
 		return windows.NTStatus(status)
 	}
 	return nil

@@ -55,7 +55,7 @@ func PressCtrlC(pids []string) {
 		if err != nil || reached[uint32(pid)] {
 			continue
 		}
-		if attached, _, _ := attachConsole.Call(uintptr(pid)); attached == 0 {
+		if attached, _, _ := attachConsole.Call(uintptr(pid)); uint32(attached) == 0 {
 			continue // It has ended, or has no console.
 		}
 
