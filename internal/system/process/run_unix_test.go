@@ -48,6 +48,7 @@ func TestRun(t *testing.T) {
 		{"too much", `yes`, Command{MaxStdout: 4}, OutputTooLarge, "", "y\ny\n", ""},
 		{"the end of stderr", `echo 0123456789 >&2`, Command{MaxStderr: 4}, Exited, "", "", "789\n"},
 		{"timeout", `sleep 600 & sleep 600; true`, Command{Timeout: 50 * time.Millisecond}, TimedOut, "", "", ""},
+		{"a stop is no exit", `kill -STOP $$`, Command{Timeout: time.Second}, TimedOut, "", "", ""},
 		// With -m, sleep gets a process group of its own, so it outlives the script.
 		{"pipe left open", `bash -c 'set -m; sleep 5 &'; echo ok`, Command{MaxStdout: 10}, Exited, "", "ok\n", ""},
 	} {
