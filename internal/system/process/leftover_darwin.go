@@ -11,7 +11,8 @@ func (g processGroup) members() (all []liveProcess) {
 	processes, _ := unix.SysctlKinfoProcSlice("kern.proc.all")
 	for _, p := range processes {
 		session, _ := unix.Getsid(int(p.Proc.P_pid))
-		if session == int(g) && p.Proc.P_stat != zombie {
+		isKernel := p.Proc.P_pid == 0 // To Getsid and Kill, the pid 0 means the caller.
+		if session == int(g) && p.Proc.P_stat != zombie && !isKernel {
 			name := unix.ByteSliceToString(p.Proc.P_comm[:])
 			all = append(all, liveProcess{pid: int(p.Proc.P_pid), parent: int(p.Eproc.Ppid), name: name})
 		}
