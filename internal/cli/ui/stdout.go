@@ -1,10 +1,8 @@
 package ui
 
 import (
-	"errors"
 	"io"
 	"sync/atomic"
-	"syscall"
 )
 
 // checkedOutput is standard output. It remembers a failed write, so that no command exits with 0 after losing output.
@@ -37,6 +35,3 @@ func (c *Console) OutputError() error {
 // RawStdout returns standard output itself, for a child process that needs the terminal.
 // OutputError does not see its failures.
 func (c *Console) RawStdout() io.Writer { return c.output.to }
-
-// IsBrokenPipe reports whether a write has failed because a reader such as head has had enough.
-func IsBrokenPipe(err error) bool { return errors.Is(err, syscall.EPIPE) }
