@@ -41,6 +41,8 @@ func TestMain(m *testing.M) {
 	case "sleep":
 		time.Sleep(time.Minute)
 	default:
+		// Some CI systems start a job with Ctrl-C ignored, and all programs of the tests would inherit that.
+		_, _, _ = setConsoleCtrlHandler.Call(0, 0)
 		m.Run()
 	}
 }
