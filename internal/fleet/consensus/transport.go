@@ -90,6 +90,7 @@ func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 type acceptance struct {
 	at    time.Time
 	index uint64
+	term  uint64 // of the entry at index
 }
 
 // keepsUp reports whether the voter's latest acceptance is newer than since, and covers the log up to index.

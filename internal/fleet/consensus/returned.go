@@ -1,0 +1,25 @@
+package consensus
+
+import "github.com/hashicorp/raft"
+
+// lostEntries reports whether a voter's answer shows that this leader has lost entries of its own term.
+//
+// A leader that returns to a snapshot with memory keeps its term, but has a shorter log. It then uses indexes again.
+// Raft compares only index and term, so the followers would confirm its new entries without storing them.
+//
+// A voter's log may have a longer tail from an earlier term. But once it has accepted an entry of this term, all later
+// entries come from this leader, which stores each entry before it sends it.
+// LastLog is from before the request, so only an earlier acceptance counts.
+func (t *transport) lostEntries(id raft.ServerID, term uint64, answer *raft.AppendEntriesResponse) bool {
+	node := t.redial.raft.Load()
+	if node == nil {
+		return false // Raft is still starting.
+	}
+
+	latest, _ := t.accepted.Load(string(id))
+	accepted, _ := latest.(acceptance)
+	isLonger := answer.Term == term && accepted.term == term && answer.LastLog > node.LastIndex()
+
+	// Check this last, because a new leader may have shortened a former leader's log.
+	return isLonger && node.State() == raft.Leader && node.CurrentTerm() == term
+}
