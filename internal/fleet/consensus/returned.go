@@ -1,6 +1,25 @@
 package consensus
 
-import "github.com/hashicorp/raft"
+import (
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+var errLeaderIsBehind = errors.New("the leader lacks entries that this voter has applied")
+
+// replacesApplied reports whether a request would replace an entry that this voter has applied.
+//
+// That happens if most voters have returned to older disks. Raft would delete the entry and all later ones, although
+// they may be the only copy of the fleet's newest state.
+func (c *Consensus) replacesApplied(request *raft.AppendEntriesRequest) bool {
+	return slices.ContainsFunc(request.Entries, func(entry *raft.Log) bool {
+		var own raft.Log
+		isStored := entry.Index <= c.raft.LastIndex() && c.store.GetLog(entry.Index, &own) == nil
+		return isStored && own.Term != entry.Term && entry.Index <= readApplied(c.cfg.path(appliedFile))
+	})
+}
 
 // lostEntries reports whether a voter's answer shows that this leader has lost entries of its own term.
 //

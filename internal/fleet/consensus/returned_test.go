@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -88,6 +89,33 @@ func TestLongerLogOfAnEarlierTermIsReplaced(t *testing.T) {
 		q.agree()
 		if b.Term() != term {
 			q.Errorf("the term went from %d to %d", term, b.Term())
+		}
+	})
+}
+
+func TestNewestVoterKeepsWhatItHasApplied(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		a := q.start("n-a")
+		q.promote(a, "n-b")
+		c := q.promote(a, "n-c")
+		q.forget(a, 10, "n-c") // n-a and n-b have returned to older copies.
+		newest := c.Revision()
+		for _, id := range []string{"n-a", "n-b", "n-c"} {
+			q.stop(id)
+		}
+		q.start("n-a")
+		q.start("n-b")
+		q.commits()
+
+		q.start("n-c")
+		time.Sleep(time.Minute)
+		q.restart("n-c")
+		q.stop("n-c")
+
+		build := Build{Dir: q.path("recovered", ""), NodeID: "n-c", FleetID: "office", Epoch: 1, NoSync: true}
+		q.must(build.FromStore(q.path("n-c", "")))
+		if got := q.start("n-c", func(cfg *Config) { cfg.Dir = build.Dir }).Revision(); got != newest {
+			q.Errorf("the recovered store has revision %d, want %d", got, newest)
 		}
 	})
 }
