@@ -31,7 +31,7 @@ func (h *history) differenceFrom(push api.Pushed, files []signed.File) (_ differ
 	return difference{sorted(preview.Added), sorted(preview.Changed), sorted(preview.Removed)}, true
 }
 
-func (d difference) isEmpty() bool { return len(d.added)+len(d.changed)+len(d.removed) == 0 }
+func (d difference) size() int { return len(d.added) + len(d.changed) + len(d.removed) }
 
 // without returns d without the names that other has.
 func (d difference) without(other difference) difference {
