@@ -26,7 +26,6 @@ type Proposal struct {
 	Archive  string // the SHA-256 of its files
 	Only     fleet.Selector
 	Restores int         // the number of the push that a rollback signs again; else 0
-	InGit    bool        // its folder is a git checkout
 	Selected api.Summary // the machines that it is for
 	Risks    []string    // the caller's own reasons to ask first
 }
