@@ -71,7 +71,7 @@ func (s *Service) endPause(ctx context.Context, from api.Sender) (api.Done, erro
 		return api.Done{}, api.Refuse("nothing is paused, but failures stop "+stopped,
 			"To see why, and the command that resumes a change by its name, run: pacectl rollout")
 	}
-	if err := s.CheckResume(v); err != nil {
+	if err := s.CheckResume(ctx, v); err != nil {
 		return api.Done{}, err
 	}
 

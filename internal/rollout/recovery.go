@@ -139,19 +139,19 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 // CheckResume fails while v may lack the removal of a signer: a restore is not confirmed yet, or a machine has reported
 // such a removal. The pause must not end then, because a restored voter would take the old signer list, and trust that
 // key again.
-func (s *Service) CheckResume(v *fleet.View) error {
+func (s *Service) CheckResume(ctx context.Context, v *fleet.View) error {
 	if !v.Recovered() {
 		return nil
-	}
-	if err := s.cfg.Signers.CheckRestoreConfirmed(); err != nil {
-		return err
 	}
 
 	answers := new(survey) // A new leader takes commands before it has a survey. The state's reports count anyway.
 	if l := s.leader.Load(); l != nil {
 		answers = &l.survey
 	}
-	holders, _ := answers.holders(v)
+	holders, unreported := answers.holders(v)
+	if err := s.checkRestore(ctx, v, unreported); err != nil {
+		return err
+	}
 	for item, ids := range holders {
 		if item.kind == api.NewerRemovedSigner {
 			return api.Refuse(
@@ -159,6 +159,34 @@ func (s *Service) CheckResume(v *fleet.View) error {
 				"If that key was never removed, the machine may be hacked, so remove the machine. "+
 					"Otherwise run on the workstation that removed the key: pacectl trust --fleet")
 		}
+	}
+	return nil
+}
+
+// checkRestore fails if this voter needs a confirmation to end the pause after its restore.
+//
+// A fleet without a signing key cannot confirm, and has no signer that it could have removed. But it may have got its
+// first key after the backup, and only the machines know. So one of them must follow, and none that follows may trust a
+// key. The voter stays unconfirmed all the same, and so takes no signer list.
+func (s *Service) checkRestore(ctx context.Context, v *fleet.View, unreported map[string]bool) error {
+	unconfirmed := s.cfg.Signers.CheckRestoreConfirmed()
+	if unconfirmed == nil || !v.Recovery().Paused {
+		return nil
+	}
+
+	// Look for that machine first, so that it is among those that are asked for their keys.
+	hasWitness := v.Len() == 1
+	for m := range v.Members() {
+		hasWitness = hasWitness || (m.ID != s.node.ID() && !unreported[m.ID] && s.node.Connected(m.ID))
+	}
+	if v.HasSignatures() || s.cfg.Signers.AnyKeyIsTrusted(ctx) {
+		return unconfirmed
+	}
+	if !hasWitness {
+		self, _ := v.Member(s.node.ID())
+		return api.Refuse(s.name(self.ID)+" was restored from a backup, and no machine follows it yet",
+			"If the fleet has a signing key, confirm this voter. Otherwise run on each machine: "+
+				"sudo pacectl recover --follow="+self.Key.String())
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (s *Service) Set(ctx context.Context, from api.Sender, r api.SetRequest) (a
 	v := s.manager.View()
 	endsPause := r.Name == fleet.SettingRolloutPaused && r.Value != "true" && v.Bool(r.Name)
 	if endsPause {
-		if err := s.rollout.CheckResume(v); err != nil {
+		if err := s.rollout.CheckResume(ctx, v); err != nil {
 			return api.Done{}, err
 		}
 	}

@@ -1,0 +1,104 @@
+package recovery
+
+// These tests are about fleets that have no signing key and no bundle, but only the work queue.
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/config"
+	"pace-node/test/bundletest"
+	"pace-node/test/sim"
+)
+
+// restoreWithoutKey loses a voter, and restores its backup on a new machine that trusts no key.
+func restoreWithoutKey(s *sim.Sim, lost *sim.Machine, backup *sim.Backup) *sim.Machine {
+	s.Helper()
+	s.Allow(recoveredElsewhere, "fleet-unreachable")
+	lost.Crash()
+	voter := s.New(sim.Provisioner)
+	s.Must(voter.Restore(backup))
+	s.Soon(voter.Start().Leads)
+	return voter
+}
+
+// followAndReport runs pacectl recover --follow on m, and waits until the leader knows what m has.
+func followAndReport(s *sim.Sim, leader, m *sim.Machine) {
+	s.Helper()
+	unreported := func() int { return sim.Ask(leader, api.GetOverview, api.None{}).Recovery.Unreported }
+	time.Sleep(5 * time.Second) // The leader first asks itself.
+	before := unreported()
+	follow(s, leader, m)
+	s.Within(searchTime, func() bool { return unreported() < before })
+}
+
+func TestARestoredFleetWithoutAKeyResumes(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		old := s.Founder(sim.Provisioner)
+		worker, asleep := old.AddLearner(), old.AddLearner()
+		asleep.Stop()
+		voter := restoreWithoutKey(s, old, old.Backup())
+		s.Refused(voter.Resume(), "--follow="+voter.Key().String())
+
+		followAndReport(s, voter, worker)
+		// The machine that is off may have been removed after the backup.
+		s.Contains(sim.Ask(voter, api.Resume, api.ResumeRequest{}).Text, "1 machine has not reported")
+		s.Within(searchTime, voter.ProvisionedBy(voter), worker.ProvisionedBy(voter))
+
+		// A later pause has nothing to do with the restore.
+		worker.Stop()
+		s.Must(voter.Do(api.Pause.With(api.None{})))
+		s.Must(voter.Resume())
+	})
+}
+
+func TestARestoredVoterThatIsAloneResumesWithoutAKey(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		old, gone := s.Pair(sim.Provisioner)
+		gone.Stop()
+		voter := restoreWithoutKey(s, old, old.Backup())
+		s.Must(voter.Remove(gone))
+		s.Must(voter.Resume())
+	})
+}
+
+// The backup knows of no key, so it also lacks any removal of one.
+func TestAKeyFromAfterTheBackupStillNeedsAConfirmation(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		ops := bundletest.NewKey(s.T)
+		old, worker := s.Pair(sim.Provisioner)
+		backup := old.Backup()
+		worker.Trust(ops.Public)
+		voter := restoreWithoutKey(s, old, backup)
+		s.Refused(voter.Resume())
+
+		followAndReport(s, voter, worker)
+		s.Refused(voter.Resume(), "--confirm="+voter.Key().String())
+
+		s.Must(voter.Trust(ops.Public).Confirm(ops)) // control
+		s.Must(voter.Resume())
+	})
+}
+
+func TestAVoterThatResumedWithoutAKeyTakesNoSignerListUntilItIsConfirmed(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		old, worker := s.Pair(sim.Provisioner)
+		voter := restoreWithoutKey(s, old, old.Backup())
+		followAndReport(s, voter, worker)
+		s.Must(voter.Resume())
+
+		x, bob := &shops{Sim: s, ops: bundletest.NewKey(s.T), voter: voter}, bundletest.NewKey(s.T)
+		voter.Trust(x.ops.Public)
+		worker.Trust(x.ops.Public)
+		list := x.signers(nil, []signed.Key{x.ops.Public, bob.Public})
+		s.Must(voter.Do(api.AddSigners.With(api.SignersRequest{Signed: list.Latest().Signed})))
+		s.Soon(trusts(worker, bob))
+		s.During(2*time.Minute, sim.Not(trusts(voter, bob)))
+
+		x.useWorkstation(list) // control
+		x.mustConfirm(config.ExitOK, voter)
+		s.Within(searchTime, trusts(voter, bob))
+	})
+}
