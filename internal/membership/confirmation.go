@@ -87,6 +87,16 @@ func noteFormerVoters(rec *statedir.Record, from *Status) {
 	rec.FormerAddresses = firstEndpoints(all, maxFormerAddresses)
 }
 
+// noteFormerLabels records this machine's labels, before a recovered state replaces its own. from is as above.
+// A state that is still paused by a recovery has given this machine no values, so the labels from before that one stay.
+func noteFormerLabels(rec *statedir.Record, from *Status) {
+	self, isMember := from.Self()
+	keepsEarlier := from.Fleet.Recovery().Paused && rec.FormerLabels.Revision != 0
+	if isMember && !keepsEarlier {
+		rec.FormerLabels = statedir.FormerLabels{Revision: from.Fleet.Revision(), Labels: self.Labels}
+	}
+}
+
 // followRecovery records that this machine follows rec.VoterToFollow, or waits for approval in that voter's fleet.
 func (m *Manager) followRecovery(rec *statedir.Record, move Move, from *Status) error {
 	// A full disk can delay a move for hours, so a newer confirmation may have arrived meanwhile.
@@ -96,6 +106,7 @@ func (m *Manager) followRecovery(rec *statedir.Record, move Move, from *Status) 
 
 	if from.InFleet() {
 		noteFormerVoters(rec, from)
+		noteFormerLabels(rec, from)
 		// Chosen says that an administrator has chosen this fleet. It stays set after a recovery.
 		move.Chosen = move.Chosen || from.Chosen
 	}
@@ -128,6 +139,7 @@ func startRecovery(rec *statedir.Record, from *Status, recovery statedir.Recover
 	rec.Recovery = &recovery
 	rec.VoterToFollow = nil
 	rec.FormerVoter = nil
+	rec.FormerLabels = statedir.FormerLabels{}
 	rec.Unapproved = false
 }
 

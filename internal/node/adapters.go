@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/server"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/messages"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
 	"pace-node/internal/provision"
@@ -50,6 +51,10 @@ func (a fleetAdapter) StaleEpoch() map[string]bool  { return a.manager.StaleEpoc
 func (a fleetAdapter) Restored() bool               { return a.manager.Restored() }
 func (a fleetAdapter) CheckRestoreConfirmed() error { return a.manager.CheckRestoreConfirmed() }
 func (a fleetAdapter) EndRestore() error            { return a.manager.EndRestore() }
+
+func (a fleetAdapter) FormerLabels() messages.FormerLabels {
+	return messages.FormerLabels(a.manager.Status().FormerLabels)
+}
 
 func (a fleetAdapter) DiskFailed(ctx context.Context, cause, hint string) error {
 	return a.manager.DiskFailed(ctx, cause, hint)

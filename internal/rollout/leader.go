@@ -62,7 +62,9 @@ func (s *Service) Lead(ctx context.Context) {
 		probing:   make(chan struct{}, parallelProbes),
 		contacts:  map[string]*contact{},
 		downloads: map[string]download{},
-		survey:    survey{wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}},
+		survey: survey{
+			wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}, chosen: map[machineLabel]bool{},
+		},
 
 		listedNames: map[int]list.Names{},
 	}

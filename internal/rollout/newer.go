@@ -64,6 +64,32 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, accepted *m
 	return items
 }
 
+// lostLabels returns the keys of the labels that the recovery has changed on a machine without a bundle. Its executor
+// knows of no change, but the helper's answer may depend on them. accepted may be nil.
+//
+// They count only during the recovery's pause. After it, the helper answers for the fleet's labels.
+func lostLabels(v *fleet.View, m *fleet.Member, accepted *messages.AcceptedState) (keys []string) {
+	if accepted == nil || accepted.HasBundle || !v.Recovery().Paused {
+		return nil
+	}
+	former := accepted.Former
+	if former.Revision <= v.RecoveredFrom() { // The machine was behind, so the fleet has the newer labels.
+		return nil
+	}
+
+	for key, value := range former.Labels {
+		if value != m.Labels[key] {
+			keys = append(keys, key)
+		}
+	}
+	for key := range m.Labels {
+		if _, had := former.Labels[key]; !had {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
 // lostRemovals returns the signers that m has ever reported as removed, and that list does not remove.
 // Those from the state come first, so a later answer never displaces or withdraws one. accepted may be nil.
 func lostRemovals(list signed.SignerList, m *fleet.Member, accepted *messages.AcceptedState) (lost []string) {

@@ -30,7 +30,11 @@ type survey struct {
 
 	mu      sync.Mutex
 	answers map[string]surveyAnswer // by machine id
+	chosen  map[machineLabel]bool   // see NoteLabels
 }
+
+// machineLabel is one label of one machine.
+type machineLabel struct{ id, key string }
 
 // surveyAnswer is one machine's answer.
 type surveyAnswer struct {
@@ -69,6 +73,21 @@ func (l *leader) surveyMachines(ctx context.Context) {
 func (s *Service) wakeSurvey() {
 	if l := s.leader.Load(); l != nil {
 		l.survey.wake.Send()
+	}
+}
+
+// NoteLabels says that an operator has just chosen these labels of a machine, so they no longer count as lost.
+// The state cannot tell, because an unsigned command that keeps a value leaves no trace there.
+func (s *Service) NoteLabels(id string, keys []string) {
+	l := s.leader.Load()
+	if l == nil || !s.node.View().Recovery().Paused {
+		return
+	}
+
+	l.survey.mu.Lock()
+	defer l.survey.mu.Unlock()
+	for _, key := range keys {
+		l.survey.chosen[machineLabel{id, key}] = true
 	}
 }
 
@@ -127,7 +146,7 @@ func (s *survey) note(v *fleet.View, m *fleet.Member, accepted messages.Accepted
 	answer := surveyAnswer{ended: m.Deployment.Ended}
 	if isPlausible(&accepted) {
 		newer := newerOn(v, signers.Latest(v), m, &accepted)
-		if len(newer) > 0 || len(leftoverSecrets(v, m, &accepted)) > 0 {
+		if len(newer)+len(lostLabels(v, m, &accepted))+len(leftoverSecrets(v, m, &accepted)) > 0 {
 			answer.accepted = &accepted
 		}
 	}
@@ -142,7 +161,7 @@ func isPlausible(accepted *messages.AcceptedState) bool {
 	const maxLabels = 1024 // A machine also remembers the labels that were removed.
 	const maxRemoved = 1024
 	if len(accepted.Secrets) > 2*fleet.MaxSecrets || len(accepted.Labels) > maxLabels ||
-		len(accepted.RemovedSigners) > maxRemoved {
+		len(accepted.Former.Labels) > maxLabels || len(accepted.RemovedSigners) > maxRemoved {
 		return false
 	}
 
@@ -159,6 +178,11 @@ func isPlausible(accepted *messages.AcceptedState) bool {
 	for key, label := range accepted.Labels {
 		// A removed label has no value. Use any valid value then, so that the key is still validated.
 		if !fleet.ValidLabel(key, cmp.Or(label.Value, "removed")) {
+			return false
+		}
+	}
+	for key, value := range accepted.Former.Labels {
+		if !fleet.ValidLabel(key, value) {
 			return false
 		}
 	}
@@ -185,7 +209,15 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 		if !answered {
 			unreported[m.ID] = true
 		}
-		for _, item := range newerOn(v, list, &m, answer.accepted) {
+
+		items := newerOn(v, list, &m, answer.accepted)
+		for _, key := range lostLabels(v, &m, answer.accepted) {
+			item := newerItem{api.NewerLabel, key}
+			if !s.chosen[machineLabel{m.ID, key}] && !slices.Contains(items, item) {
+				items = append(items, item)
+			}
+		}
+		for _, item := range items {
 			ids[item] = append(ids[item], m.ID)
 		}
 	}

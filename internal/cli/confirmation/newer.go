@@ -64,6 +64,9 @@ func PrintNewerData(s *session.Session, t *ui.Text, recovery *api.RecoveryStatus
 		t.Line("%s", s.Hint("A label's command is for one of its machines. To see the next one, run: pacectl rollout"))
 	}
 	t.Line("%s", s.Hint("To see what a machine got last, run: pacectl history MACHINE"))
+	if slices.ContainsFunc(recovery.Newer, func(newer api.NewerData) bool { return newer.Kind == api.NewerLabel }) {
+		t.Line("A machine without a bundle has logged its labels, in the line: Following the recovered fleet")
+	}
 }
 
 // fixForNewer returns the command with which the operator gives newer data to the fleet again.

@@ -23,6 +23,15 @@ type AcceptedState struct {
 	NewestSecrets map[string]int64 `json:"newest_secrets,omitempty"`
 
 	RemovedSigners []string `json:"removed_signers,omitempty"` // the fingerprints that its signer list has removed
+
+	// Former is not from the executor, which gets labels only with a bundle or a run, and only signed ones.
+	Former FormerLabels `json:"former,omitzero"`
+}
+
+// FormerLabels are a machine's labels in the state that it gave up when it followed the recovery.
+type FormerLabels struct {
+	Revision uint64            `json:"revision"` // of that state; 0 if the machine gave up none
+	Labels   map[string]string `json:"labels,omitempty"`
 }
 
 // AcceptedLabel is the last change of one label that the machine has accepted.

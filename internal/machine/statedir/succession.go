@@ -1,6 +1,7 @@
 package statedir
 
 import (
+	"maps"
 	"slices"
 
 	"pace-node/internal/format/identity"
@@ -25,6 +26,8 @@ type Succession struct {
 	// FormerVoter is set while this learner keeps the fleet's state and the secrets that it had as a voter.
 	// It keeps them so that the operator can still go back to that state.
 	FormerVoter *FormerVoter `json:"former_voter,omitempty"`
+	// FormerLabels are this machine's labels from before it followed the recovery. The recovered fleet may lack them.
+	FormerLabels FormerLabels `json:"former_labels,omitzero"`
 	// FormerAddresses are where the voters were before the latest recoveries. A voter may return there.
 	FormerAddresses []string `json:"former_addresses,omitempty"`
 
@@ -47,6 +50,12 @@ type FormerVoter struct {
 	Revision uint64 `json:"revision"` // counts the changes to the state
 }
 
+// FormerLabels are a machine's labels in a state that it has given up.
+type FormerLabels struct {
+	Revision uint64            `json:"revision"` // of that state
+	Labels   map[string]string `json:"labels,omitempty"`
+}
+
 // clone returns a deep copy.
 func (s Succession) clone() Succession {
 	if s.VoterToFollow != nil {
@@ -56,6 +65,7 @@ func (s Succession) clone() Succession {
 	if s.FormerVoter != nil {
 		s.FormerVoter = new(*s.FormerVoter)
 	}
+	s.FormerLabels.Labels = maps.Clone(s.FormerLabels.Labels)
 	s.Signers = slices.Clone(s.Signers)
 	s.FormerAddresses = slices.Clone(s.FormerAddresses)
 	return s

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"
 	"pace-node/test/bundletest"
@@ -100,5 +101,56 @@ func TestAVoterThatResumedWithoutAKeyTakesNoSignerListUntilItIsConfirmed(t *test
 		x.useWorkstation(list) // control
 		x.mustConfirm(config.ExitOK, voter)
 		s.Within(searchTime, trusts(voter, bob))
+	})
+}
+
+// label is pacectl label without a key. An empty value removes the label.
+func label(s *sim.Sim, leader, m *sim.Machine, key, value string) {
+	s.Helper()
+	edit := fleet.LabelEdit{Machines: []string{m.ID()}, Assign: map[string]string{key: value}}
+	if value == "" {
+		edit = fleet.LabelEdit{Machines: edit.Machines, Remove: []string{key}}
+	}
+	s.Must(leader.Do(api.Label.With(api.LabelRequest{Unsigned: edit})))
+}
+
+func newerData(leader *sim.Machine) string {
+	return sim.Ask(leader, api.GetOverview, api.None{}).Recovery.Summary()
+}
+
+func TestLostLabelsAreNamedWithoutABundle(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		old := s.Founder(sim.Provisioner)
+		worker, behind := old.AddLearner(), old.AddLearner()
+		behind.Stop()
+		label(s, old, behind, "zone", "new") // control: the backup has this, and the machine does not
+		label(s, old, worker, "site", "oslo")
+		label(s, old, worker, "role", "db")
+		label(s, old, worker, "env", "prod")
+		backup := old.Backup()
+		label(s, old, worker, "site", "paris")
+		label(s, old, worker, "role", "")
+		label(s, old, worker, "rack", "7")
+		s.Soon(sim.Agree(old, worker))
+
+		voter := restoreWithoutKey(s, old, backup)
+		followAndReport(s, voter, behind.Start())
+		followAndReport(s, voter, worker)
+		on := " (" + worker.Name + ")"
+		all := "label rack" + on + ", label role" + on + ", label site" + on
+		s.Equal(newerData(voter), all)
+
+		// Neither a second --follow nor a restart makes the machine forget.
+		follow(s, voter, worker)
+		worker.Restart()
+		voter.Restart()
+		s.Within(searchTime, voter.Leads, func() bool { return newerData(voter) == all })
+
+		label(s, voter, worker, "site", "paris")
+		label(s, voter, worker, "role", "db") // The operator prefers the old value.
+		s.Equal(newerData(voter), "label rack"+on)
+
+		s.Contains(sim.Ask(voter, api.Resume, api.ResumeRequest{}).Text, "label rack")
+		s.Equal(newerData(voter), "")
 	})
 }
