@@ -57,7 +57,8 @@ func newerOn(v *fleet.View, list signed.SignerList, m *fleet.Member, accepted *m
 	}
 
 	for key, label := range accepted.Labels {
-		if label.Value != m.Labels[key] && !hasLaterChange(v, m, key, label.Serial) {
+		isReplaced := hasLaterChange(v, m, key, label.Serial) || hasUnsignedChange(v, m, accepted, key)
+		if label.Value != m.Labels[key] && !isReplaced {
 			items = append(items, newerItem{api.NewerLabel, key})
 		}
 	}
@@ -157,6 +158,14 @@ func hasLaterChange(v *fleet.View, m *fleet.Member, key string, serial int64) bo
 	return slices.ContainsFunc(v.LabelChanges(m.ID), func(change *fleet.LabelChange) bool {
 		return change.Serial > serial && slices.Contains(change.Writes, key)
 	})
+}
+
+// hasUnsignedChange reports whether an operator without a signing key may have replaced the label of m's invite.
+// The executor never learns of that, and so reports the invite's label for ever. lostLabels covers such a machine.
+func hasUnsignedChange(v *fleet.View, m *fleet.Member, accepted *messages.AcceptedState, key string) bool {
+	isFromInvite := accepted.Labels[key].Serial == 0
+	wasChosen := m.Relabeled != 0 || m.Labels[key] != ""
+	return isFromInvite && wasChosen && !accepted.HasBundle && !v.HasSignatures()
 }
 
 // leftoverSecrets returns the names of the secrets that m should not have, and that no pending change takes away.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/config"
@@ -152,5 +153,27 @@ func TestLostLabelsAreNamedWithoutABundle(t *testing.T) {
 
 		s.Contains(sim.Ask(voter, api.Resume, api.ResumeRequest{}).Text, "label rack")
 		s.Equal(newerData(voter), "")
+	})
+}
+
+func TestAnInvitesLabelIsNotNewerThanAnUnsignedChange(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(recoveredElsewhere, "fleet-unreachable")
+		old, heir := s.Pair()
+		changed, forgotten := old.AddLearner(), old.AddLearner()
+		for _, m := range []*sim.Machine{changed, forgotten} { // as pacectl join does with an invite's labels
+			s.Must(trust.Locate(m.Dir).ExpectLabels(old.FleetID(), map[string]string{"site": "rome"}))
+		}
+		label(s, old, changed, "site", "paris")
+		s.Soon(sim.Agree(old, heir, changed, forgotten))
+
+		takeOver(s, heir, old)
+		followAndReport(s, heir, changed)
+		s.Equal(newerData(heir), "")
+
+		followAndReport(s, heir, forgotten) // control: the fleet lacks this machine's label
+		s.Equal(newerData(heir), "label site ("+forgotten.Name+")")
+		label(s, heir, forgotten, "site", "bern")
+		s.Equal(newerData(heir), "")
 	})
 }
