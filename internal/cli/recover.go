@@ -27,6 +27,7 @@ func recoverCmd(s *session.Session) *cobra.Command {
 			"Then run it with --confirm and that machine's key on your workstation. All machines then follow it.\n" +
 			"To undo that, confirm the key of an earlier voter, with --via to that machine.\n" +
 			"On a machine that trusts no signing key, run it with --follow instead.\n" +
+			"On a former voter, --follow with its own key makes it lead again, with the state that it has kept.\n" +
 			"On a learner, --follow with the leader's key also fetches the fleet's state again.",
 		Example:     "  sudo pacectl recover\n  pacectl recover --confirm=KEY --via=birch --fleet-id=ID",
 		Args:        takes(0, 0),
@@ -95,7 +96,8 @@ func followRecovered(s *session.Session, typedKey, address string, yes bool) err
 	}
 
 	err = s.UI.Confirm(yes, "follow", "This machine will follow "+key.String()+" instead of the voters it knows.",
-		"That key gets control of this machine. Continue only if you made its machine the leader yourself.")
+		"That key gets control of this machine. Continue only if you made its machine the leader yourself.",
+		"If this is a former voter and the key is its own, it leaves its leader, and leads with its old state.")
 	if err != nil {
 		return err
 	}

@@ -177,3 +177,22 @@ func TestAnInvitesLabelIsNotNewerThanAnUnsignedChange(t *testing.T) {
 		s.Equal(newerData(heir), "")
 	})
 }
+
+func TestAMistakenFollowCanBeUndoneWithoutAKey(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(recoveredElsewhere, "fleet-unreachable", "provisioning-paused")
+		old, wrong := s.Pair()
+		worker := old.AddLearner()
+		(&shops{Sim: s}).recoverAlone(wrong)
+		s.Must(old.Write(11))
+		follow(s, wrong, old, worker)
+		s.Equal(old.Written() == 11, false)
+
+		s.Refused(worker.Follow(worker, ""), "own key") // It never was a voter.
+		s.Must(old.Follow(old, ""))
+		s.Now(old.Leads)
+		follow(s, old, wrong, worker)
+		s.Soon(sim.Agree(old, wrong, worker))
+		s.Equal(worker.Written(), 11)
+	})
+}
