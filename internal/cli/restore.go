@@ -24,6 +24,7 @@ With --to, log in to a Linux host over ssh, install pace-node, and make the host
 Then confirm it with your signing key, so that all machines follow it, and use it from now on.
 If that is interrupted, run the same command again. The exit status is 75 if some machines are offline.
 Without --to, only make this machine the voter, and print the other steps. Stop pace-node first.
+A fleet that has no signing key is restored without --to.
 The new voter gets a new key and id, and the key of the backup's voter is revoked.
 Nothing rolls out until you run: pacectl rollout resume`
 
@@ -120,7 +121,8 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 		for _, gap := range doc.Gaps {
 			t.Line("%s", gap)
 		}
-		t.Line("No backup holds your signing key, which a restore needs too.")
+		t.Line("No backup holds a signing key. If the fleet has one, keep it too.")
+		t.Line("Without a signing key, a restore needs a login on every machine.")
 	})
 	if err == nil && doc.Incomplete {
 		return ui.ExitStatus(config.ExitFailed)

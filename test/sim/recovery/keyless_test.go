@@ -196,3 +196,15 @@ func TestAMistakenFollowCanBeUndoneWithoutAKey(t *testing.T) {
 		s.Equal(worker.Written(), 11)
 	})
 }
+
+func TestAConfirmationWithoutAKeyNamesTheOtherWay(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		for _, name := range []string{"HOME", "USERPROFILE", "XDG_CONFIG_HOME", "AppData"} {
+			s.Setenv(name, s.TempDir())
+		}
+		s.Setenv("SSH_AUTH_SOCK", "")
+		voter, _ := s.Pair()
+		_, output := (&shops{Sim: s}).pacectl(voter, "recover", "--confirm="+voter.Key().String())
+		s.Contains(output, "--follow")
+	})
+}
