@@ -95,10 +95,17 @@ func followRecovered(s *session.Session, typedKey, address string, yes bool) err
 		return ui.UsageError("Use HOST:PORT, such as --address=192.0.2.7:6674", "invalid address %q", address)
 	}
 
-	err = s.UI.Confirm(yes, "follow", "This machine will follow "+key.String()+" instead of the voters it knows.",
+	warning := []string{
+		"This machine will follow " + key.String() + " instead of the voters it knows.",
 		"That key gets control of this machine. Continue only if you made its machine the leader yourself.",
-		"If this is a former voter and the key is its own, it leaves its leader, and leads with its old state.")
-	if err != nil {
+	}
+	if node, err := session.Fetch(s, api.GetNode); err == nil && node.PublicKey == key.String() {
+		warning = []string{
+			"That is this machine's own key. If it is a former voter, it will lead again, with its old state.",
+			"That state lacks all changes since it began to follow another leader.",
+		}
+	}
+	if err := s.UI.Confirm(yes, "follow", warning...); err != nil {
 		return err
 	}
 	return s.UI.Done(session.Call(s, api.FollowRecovery, api.RecoveredLeader{Key: key.String(), Endpoint: address}))
