@@ -31,6 +31,7 @@ func (m *Machine) Disk() Disk {
 // SetDisk replaces the state directory of a stopped machine.
 func (m *Machine) SetDisk(disk Disk) *Machine {
 	m.sim.Must(os.RemoveAll(m.Dir))
+	m.sim.hasCopiedDisk = m.sim.hasCopiedDisk || len(disk) > 0
 	for name, content := range disk {
 		m.sim.WriteFile(m.Path(name), string(content))
 	}
