@@ -12,6 +12,8 @@ type InviteStatus struct {
 	Expires int64  `json:"expires"` // Unix seconds
 	Uses    int    `json:"uses"`    // how many machines may use it in all
 	Used    int    `json:"used"`
+	// Pending counts the machines that have used the invite, and have yet to join. Revoking it keeps them out.
+	Pending int `json:"pending,omitempty"`
 
 	// Voters counts the voters that the invite names, and that are still voters. With 0, nobody can join with it.
 	Voters int `json:"voters"`
@@ -20,6 +22,9 @@ type InviteStatus struct {
 
 	Labels map[string]string `json:"labels,omitempty"` // assigned to each machine that joins with it
 }
+
+// IsOpen reports whether a machine can still join because of the invite.
+func (i InviteStatus) IsOpen() bool { return i.Used < i.Uses || i.Pending > 0 }
 
 // EndingInvite is an invite that machines still need, but that has ended or will end soon.
 type EndingInvite struct {

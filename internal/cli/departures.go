@@ -61,6 +61,14 @@ func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
 	return lines
 }
 
+// remindAfterRemoval says what to do if removed machines are in other hands.
+// The ways back in come first, because a machine that joins again would get the new secrets.
+func remindAfterRemoval(s *session.Session, f *session.Fleet, removed []member) {
+	noteAll(s, api.WaysBackIn(s.Ctx, s.Send, f.FleetID))
+	remindOfSecrets(s, removed)
+	remindOfCertificates(s, removed)
+}
+
 // remindOfSecrets names the secrets that removed machines still have on their disks. A voter stores every secret.
 func remindOfSecrets(s *session.Session, removed []member) {
 	const advice = "If you no longer control its disk, change them: pacectl secret set NAME"

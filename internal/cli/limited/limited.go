@@ -194,7 +194,7 @@ func withOpenInvites(s *session.Session, now situation) (situation, error) {
 		return now, err
 	}
 	for _, invite := range invites.Invites {
-		if invite.Used < invite.Uses {
+		if invite.IsOpen() {
 			now = now.withJoined(invite.ID, invite.Labels)
 		}
 	}

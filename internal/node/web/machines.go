@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/client"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -53,7 +54,13 @@ func (p *Page) removalWarnings(ctx context.Context, id string) ([]string, error)
 
 	removed := slicesx.Filter(all.Members, func(m api.MemberStatus) bool { return m.ID == id })
 	name := func(m api.MemberStatus) string { return m.Name }
-	return api.Departure{Removed: removed}.EmptiedGroups(&status, all.Members, name), nil
+	warnings := api.Departure{Removed: removed}.EmptiedGroups(&status, all.Members, name)
+
+	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
+	for _, way := range api.WaysBackIn(ctx, fleet.Send, status.FleetID) {
+		warnings = append(warnings, "Note: "+way)
+	}
+	return warnings, nil
 }
 
 // serveList sends request to the node, and answers with the node's JSON unchanged.
