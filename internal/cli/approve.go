@@ -71,7 +71,7 @@ func approveCmd(s *session.Session) *cobra.Command {
 		switch {
 		case wasRejected && !*onlyList:
 			return ui.Refusal(api.CodeRejected,
-				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join INVITE",
+				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join -",
 				"%s was rejected, so it does not ask to join for an hour; nothing was approved", args[0])
 		case cmd.Flags().Changed("key"):
 			return s.UI.Done(approveByKey(s, waiting, *key, with))

@@ -22,7 +22,8 @@ func joinCmd(s *session.Session) *cobra.Command {
 		Annotations: thisMachineOrVia,
 		Short:       "Join a fleet with an invite, and trust the invite's key",
 		Long: "Join a fleet with an invite, and trust the invite's key.\n\n" +
-			"Other accounts can see arguments. To hide the invite, set PACE_JOIN, or give - to read it from stdin.",
+			"sudo logs arguments, and other accounts can see them. To hide the invite, give - and paste it.\n" +
+			"A script can pipe it to stdin, or set PACE_JOIN.",
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "store the invite without checking it; the node need not be running")
 
@@ -74,7 +75,7 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 func readInvite(out *ui.Console) string {
 	prompt := ""
 	if out.Interactive() {
-		prompt = "Invite: "
+		prompt = "Paste the invite: "
 	} else {
 		out.Stdin = io.MultiReader(out.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
 	}
