@@ -14,6 +14,9 @@ import (
 //
 // A voter closes the session of a silent member after 110 seconds at most: 90 of silence, up to 10 until this runs, and
 // 10 for a ping. The member then shows as offline.
+//
+// Sessions with other machines than members are pinged too, such as that of a join request which waits for approval.
+// TCP may never end them, because a proxy or a relay answers the kernel's probes in place of the other machine.
 func (m *Manager) checkSessions(keepAliveDue bool) {
 	status := m.Status()
 	isLearner := status.Mode == formation.Learner
@@ -28,11 +31,12 @@ func (m *Manager) checkSessions(keepAliveDue bool) {
 		learnerAndVoter := isMember && oneEndIsLearner
 		session.SetQuiet(learnerAndVoter) // A quiet session does without the kernel's frequent probes.
 
-		if isLearner && learnerAndVoter && keepAliveDue {
-			session.SendKeepAlive()
-		}
-		if !isLearner && isMember {
+		sendsKeepAlives := isLearner && learnerAndVoter
+		switch {
+		case !sendsKeepAlives:
 			session.PingIfSilent()
+		case keepAliveDue:
+			session.SendKeepAlive()
 		}
 	}
 }

@@ -18,6 +18,8 @@ const (
 	KeepAliveEvery = 80 * time.Second
 	// silenceLimit is how long PingIfSilent waits for a frame. It allows for a keep-alive that is late.
 	silenceLimit = KeepAliveEvery + 10*time.Second
+	// relaySilenceLimit is how long SendKeepAlive trusts TCP without a proxy. It is long, to save traffic.
+	relaySilenceLimit = 15 * time.Minute
 
 	probeIdle = DeadPeerTimeout / 2 // before the kernel's first probe
 	// quietProbeIdle replaces probeIdle on a quiet session. The kernel probes only if the keep-alives have stopped.
@@ -44,8 +46,13 @@ func (s *Session) SetQuiet(quiet bool) {
 //
 // A proxy acknowledges the frame even if the peer is gone. So a silent peer behind a proxy gets a ping instead, which
 // the peer itself must answer. Here the peer counts as silent after half of the time between two keep-alives.
+// Any other session may pass a relay that this machine does not know of, so it gets that ping after relaySilenceLimit.
 func (s *Session) SendKeepAlive() {
-	if s.proxied && s.silence() >= KeepAliveEvery/2 {
+	limit := relaySilenceLimit
+	if s.proxied {
+		limit = KeepAliveEvery / 2
+	}
+	if s.silence() >= limit {
 		s.Suspect()
 		return
 	}

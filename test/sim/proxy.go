@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bufio"
+	"context"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"pace-node/internal/node"
+	"pace-node/internal/transport"
 	"pace-node/internal/transport/proxy"
 )
 
@@ -54,6 +56,22 @@ func (p *Proxy) Login(password string) Option {
 	setting, err := proxy.Parse(fmt.Sprintf("http://kiosk:%s@%s:3128", password, p.Addr))
 	p.sim.Must(err)
 	return func(c *node.Config) { c.Settings.Proxy = setting }
+}
+
+// AsRelay is an Option that sends a machine's connections through p, without the knowledge of its node.
+func (p *Proxy) AsRelay(c *node.Config) {
+	var login node.Config
+	p.Login(ProxyPassword)(&login)
+	c.Network = relayed{c.Network, proxy.NewClient(login.Settings.Proxy, c.Network.Dial)}
+}
+
+type relayed struct {
+	transport.Network
+	relay *proxy.Client
+}
+
+func (r relayed) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	return r.relay.Dial(ctx, addr)
 }
 
 func (p *Proxy) serve(client net.Conn) {

@@ -77,6 +77,61 @@ func TestMachineBehindAProxyNoticesEachRestartedVoter(t *testing.T) {
 	})
 }
 
+// A proxy acknowledges all data and probes, so TCP never tells the machine that the voter has closed the connection.
+func TestJoinRequestBehindAProxySurvivesAnOutage(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter := s.Founder(alsoOn443)
+		kiosk := s.New(s.StartProxy().Login(sim.ProxyPassword), sim.Seed(voter.Addr.String()+":443"))
+		confine(s, kiosk, 3128)
+		kiosk.Start()
+		waits := func() bool { return len(sim.Ask(voter, api.ListJoins, api.None{}).Rows) == 1 }
+		s.Within(time.Minute, waits)
+
+		// A healthy request keeps its connection.
+		session := voter.API().Manager.Hub.ByKey(kiosk.Key())
+		s.During(5*time.Minute, func() bool { return session.Err() == nil })
+
+		s.TCP.Partition(sim.Around(voter))
+		time.Sleep(40 * time.Second)
+		s.TCP.Partition(nil)
+		sim.Ask(voter, api.Approve, api.JoinRef{ID: kiosk.ID(), Key: kiosk.Key()})
+		s.Within(2*time.Minute, kiosk.Follows(voter))
+	})
+}
+
+// Behind a relay, a machine that has lost its power looks like a frozen one: a kernel still answers for it.
+func TestJoinRequestOfAFrozenMachineExpires(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter := s.Founder()
+		kiosk := s.Start()
+		waits := func() bool { return len(sim.Ask(voter, api.ListJoins, api.None{}).Rows) == 1 }
+		s.Within(time.Minute, waits)
+
+		s.TCP.Freeze(kiosk.Addr, true)
+		s.Within(13*time.Minute, sim.Not(waits))
+	})
+}
+
+// The learner does not know of the relay, and gets no heartbeats from the voters that it does not follow.
+func TestMachineBehindARelayNoticesEachRestartedVoter(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, b, c := s.ThreeVoters(alsoOn443)
+		kiosk := s.New(sim.InvitedBy(a), s.StartProxy().AsRelay)
+		confine(s, kiosk, 3128)
+		kiosk.Start()
+
+		connected := func() bool {
+			return b.API().Manager.Hub.ByKey(kiosk.Key()) != nil && c.API().Manager.Hub.ByKey(kiosk.Key()) != nil
+		}
+		s.Within(time.Minute, connected)
+		for _, voter := range []*sim.Machine{b, c} {
+			voter.Crash()
+			voter.Start()
+		}
+		s.Within(18*time.Minute, connected)
+	})
+}
+
 func TestVoterBehindAPortForward(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		// The voter advertises port 6674, which the kiosk cannot reach.
