@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/identity"
+	"pace-node/internal/format/wire"
 )
 
 // If most voters are lost, "pacectl recover" makes one member the only voter. "pacectl restore" does the same from a
@@ -76,7 +77,7 @@ func (c Recover) edit(tx *transaction, m *Member) *refusal {
 	tx.putSetting(SettingRolloutPaused, "true")
 
 	tx.audit(ActionRecover, m.ID, "")
-	return checkText("recovery id", c.RecoveryID, maxDigest)
+	return checkText("recovery id", c.RecoveryID, wire.MaxRecoveryID)
 }
 
 // RecoveredSincePush reports whether the fleet was recovered after its latest push.
