@@ -12,7 +12,7 @@ type Facts map[string]string
 
 // Limits of one machine's facts. Sizes are in bytes, and count names and values.
 const (
-	MaxFacts     = 32
+	MaxFacts     = 48 // leaves room for the built-in facts of later versions
 	MaxFactBytes = 2048
 	maxFactName  = 32
 	maxFactValue = 100
