@@ -233,7 +233,7 @@ type Progress struct {
 	Tried   int64          `json:"tried,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
 
-	// Interrupted is only set with RebootDue. A boot has cut apply short, and the machine waits to run apply again.
+	// Interrupted says that a boot has cut apply short. It stays set in later attempts, until apply runs again.
 	Interrupted bool `json:"interrupted,omitempty"`
 
 	// The last lines of the scripts that caused Error and Unhealthy. They are only for administrators.

@@ -89,7 +89,7 @@ func (p Part) check() *refusal {
 //  1. Without a Push, all of LastSuccess is zero. FilesPush and CreditedPush never exceed Push.
 //  2. While State is NoAttempt, all of LatestAttempt is zero. Any other State has an Attempt.
 //  3. Only an open attempt is Started. An attempt with Adopt carries nothing.
-//  4. A Clean machine has no FailedWith, and is not HalfApplied. Only a HalfApplied one is Interrupted.
+//  4. A Clean machine has no FailedWith, and is neither HalfApplied nor Interrupted.
 //  5. Begun has only pushes, and Pending has none.
 //  6. UnhealthySince is set exactly while Unhealthy is.
 type Deployment struct {
@@ -141,7 +141,7 @@ type LastSuccess struct {
 type SinceSuccess struct {
 	FailedWith    []Change // what its last failed attempt carried
 	HalfApplied   bool     // apply has begun, and the machine has deferred the rest, which is usually a reboot
-	Interrupted   bool     // a reboot has interrupted apply, so the deferred work is to run apply again
+	Interrupted   bool     // a reboot has interrupted apply, and neither apply nor a revert has ended since
 	AnswerChanged uint64   // the revision at which the helper's answer last changed; 0 once apply has succeeded with it
 	BehindSince   int64    // since when it lacks a change; further changes do not renew that
 }

@@ -161,7 +161,8 @@ func (tx *transaction) advanceAttempt(r *Rollout, m *Member, report Report) {
 	if hasResult || waitsToReboot {
 		deployment.noteBegun(r, deployment.AttemptPush)
 		deployment.HalfApplied = waitsToReboot
-		deployment.Interrupted = waitsToReboot && report.Interrupted
+		// An attempt can fail before apply, as in its ready script. The machine then still has parts of a bundle.
+		deployment.Interrupted = report.Interrupted && (waitsToReboot || report.State.Failed())
 		if waitsToReboot {
 			deployment.Rebooted = false // The machine had announced a reboot, but then deferred it.
 		}

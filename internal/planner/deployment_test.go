@@ -28,7 +28,7 @@ func checkDeployment(m *fleet.Member) {
 
 	holds(!d.Clean() || len(d.FailedWith) == 0, "is clean and failed")
 	holds(!d.Clean() || !d.HalfApplied, "is clean and half applied")
-	holds(!d.Interrupted || d.HalfApplied, "is interrupted, but not half applied")
+	holds(!d.Clean() || !d.Interrupted, "is clean and interrupted")
 
 	holds(!slices.ContainsFunc(d.Begun, isOther), "has begun something other than a push")
 	holds(!slices.ContainsFunc(d.Pending, isPush), "has a pending push")
