@@ -34,6 +34,8 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 	if problem != nil { // The bundle runs anyway, because it may be what installs the helper.
 		done.Text += " It keeps its old values, because the leader has no working helper."
 		done.Incomplete = "no machine gets new values, because the leader cannot provision: " + problem.Error()
+	} else if s.HasHelper() && len(s.node.View().Voters()) > 1 { // The helper's data may differ between voters.
+		done.HelperVoter = l.name(s.node.ID())
 	}
 	return done, nil
 }
