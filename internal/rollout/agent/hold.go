@@ -46,6 +46,10 @@ func (s *Service) HoldHere(_ context.Context, _ api.Sender, request api.HoldRequ
 	if s.progress.State == fleet.AttemptRunning {
 		text += " An attempt has already started. It will finish, and may reboot or revert."
 	}
+	if self, _ := s.node.View().Member(s.node.ID()); self.Provision.ConfigDigest != "" {
+		text += "\nA local hold does not stop the helper, so a label, a renewal or \"apply\" still brings new values." +
+			"\nTo stop that on all machines, run on a voter: sudo pacectl rollout pause"
+	}
 	return api.Done{V: api.DocumentVersion, Text: text}, nil
 }
 
