@@ -83,6 +83,7 @@ func mayGoToAll(s *session.Session, p review.Proposal) bool {
 
 // likelyCauses says what has changed on the machines of a failed push, since an earlier push of its files worked.
 // Say #3 works, #4 fails halfway, and a rollback to #3 fails too. The cause may be what #4 has done to the machine.
+// If those files have never worked, the push may select a machine that they are not for.
 func likelyCauses(f *session.Fleet, failed api.Pushed) (causes []string) {
 	worked := f.Push(failed.Restores)
 	between := 0                      // the number of the newest push with other files
@@ -98,7 +99,8 @@ func likelyCauses(f *session.Fleet, failed api.Pushed) (causes []string) {
 		}
 	}
 	if worked.Number == 0 {
-		return nil
+		return []string{"If the push is not meant for a failed machine, read: " +
+			"pacectl help docs/bundles/rollouts.md#take-a-machine-out-of-a-push"}
 	}
 
 	if names := review.SecretsSetSince(f, worked, failed.Only); len(names) > 0 {
