@@ -100,6 +100,9 @@ func CameOverSSH(args []string) bool {
 	return len(args) > 0 && strings.HasPrefix(args[0], "--reached-via=")
 }
 
+// errOnlyRelay is for a login whose forced command is the relay, as in docs/recipes/ci.md.
+var errOnlyRelay = errors.New(`it is limited to "pacectl relay"`)
+
 // runner starts ssh with a command line for the host. It returns ssh's exit status and error.
 type runner func(command string, stderr io.Writer) (status int, err error)
 
@@ -140,7 +143,11 @@ func (l *Link) RunWithInput(ctx context.Context, input string, stdout io.Writer,
 		}
 
 		// The exit status is not pacectl's. csh reports a missing program with 1, and a forced command may exit with 0.
-		if printed := strings.TrimSpace(string(output.before)); printed != "" {
+		printed := strings.TrimSpace(string(output.before))
+		if strings.HasSuffix(printed, relayGreeting) {
+			return config.ExitRefused, errOnlyRelay
+		}
+		if printed != "" {
 			return commandNotFound, fmt.Errorf("the login did not start it, and printed %s", display.Quote(printed))
 		}
 		return commandNotFound, errors.New("the login did not start it")
@@ -237,6 +244,10 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, messages io.Writer
 			Reason: "interrupted; anything that " + l.Host + " has started continues",
 			Remedy: "To check, run: pacectl status"}
 	}
+	if errors.Is(err, errOnlyRelay) {
+		return ui.Refusal(api.CodePermission, "Use a login that has a shell, such as the one on your workstation.",
+			"your login on %s may not run this command, because %v", l.Host, err)
+	}
 	// ssh has exited with status 0, but writing its output to a local file has failed, for example on a full disk.
 	if _, cannotWrite := errors.AsType[*fs.PathError](err); cannotWrite && status == 0 {
 		return err
@@ -250,9 +261,11 @@ func (l *Link) tryPacectl(ctx context.Context, args []string, messages io.Writer
 		remedy = "Check that pace-node is installed there, and that this works: ssh " + display.Argument(l.Host) +
 			" pacectl --version"
 	}
-	if l.hasSeveralHosts() && status != commandNotFound {
+	switch {
+	case status == commandNotFound: // The host has answered, so it is not down.
+	case l.hasSeveralHosts():
 		remedy = "The command may have run. Before you repeat it, run: pacectl log"
-	} else if len(l.Hosts) == 1 {
+	case len(l.Hosts) == 1:
 		remedy = "If that voter is down, name others with \"pacectl use HOST...\". " + remedy
 	}
 	return &api.Failure{
