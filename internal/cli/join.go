@@ -58,7 +58,7 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 		return err
 	}
 	if notice != "" && !s.UI.JSON {
-		fmt.Fprintln(s.UI.Stdout, notice)
+		fmt.Fprintln(s.UI.Stdout, s.HintInError(notice))
 	}
 
 	done, err := session.Call(s, api.Join, api.JoinOptions{NoWait: noWait, Invite: inv.Encode()})
