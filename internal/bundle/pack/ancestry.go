@@ -3,11 +3,11 @@ package pack
 // This file names the commit that a push is made from, and finds out whether a later checkout builds on that commit.
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/lazy"
 )
 
 // describeCommit returns the checkout's commit. Only changes inside the folder count as uncommitted.
@@ -49,7 +49,8 @@ func (r repository) recentTrees() []string {
 	trees, _ := r.gitWithInput(folders, "cat-file", "--batch-check=%(objectname)")
 
 	// A commit that has deleted the folder gives the line "NAME missing".
-	return slices.DeleteFunc(strings.Split(trees, "\n"), func(tree string) bool { return !fullHash.MatchString(tree) })
+	isNoHash := func(tree string) bool { return !fullHash().MatchString(tree) }
+	return slices.DeleteFunc(strings.Split(trees, "\n"), isNoHash)
 }
 
 // Ancestry says whether a checkout builds on a commit.
@@ -64,7 +65,7 @@ const (
 
 // fullHash matches the hash of a commit. The fleet supplies that hash, so validate it before it becomes an argument
 // of git.
-var fullHash = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+var fullHash = lazy.Regexp(`^[0-9a-f]{40,64}$`)
 
 // FindCommit reports whether the checkout around folder includes the commit that an earlier push was made from.
 // If it does not, pushing the folder would undo changes of that push. Only commits that change the folder matter.
@@ -73,7 +74,7 @@ var fullHash = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 func FindCommit(folder string, pushed fleet.Origin) Ancestry {
 	commit := pushed.Commit
 	r, ok, _ := checkoutAround(folder) // After an error, LacksCommit is the safe answer.
-	if !ok || !fullHash.MatchString(commit) {
+	if !ok || !fullHash().MatchString(commit) {
 		return LacksCommit
 	}
 

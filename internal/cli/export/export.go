@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -45,7 +46,7 @@ const idPrefix = "id-"
 var (
 	plainWord     = regexp.MustCompile(`^\w[\w.-]*$`)
 	notIdentifier = regexp.MustCompile(`\W`)
-	notLabelValue = regexp.MustCompile(`[^\pL\pN_.,:@+/ -]`) // replaced by _ in a label value for Prometheus
+	notLabelValue = lazy.Regexp(`[^\pL\pN_.,:@+/ -]`) // replaced by _ in a label value for Prometheus
 
 	// reservedNames mean something else to Ansible than a host or a group of ours.
 	reservedNames = []string{"all", "ungrouped", "localhost", "127.0.0.1", "plugin", "_meta"}
@@ -274,7 +275,7 @@ func prometheusTargets(machines []listedMachine) any {
 
 		// Two keys, such as a.b and a-b, may get the same name. Sort the keys, so that the same one always wins.
 		for _, key := range slices.Sorted(maps.Keys(m.labels)) {
-			value := notLabelValue.ReplaceAllString(m.labels[key], "_")
+			value := notLabelValue().ReplaceAllString(m.labels[key], "_")
 			labels["label_"+notIdentifier.ReplaceAllString(key, "_")] = value
 		}
 		return targetGroup{Targets: []string{m.metrics}, Labels: labels}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/util/limit"
 )
 
@@ -160,12 +160,12 @@ func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Wr
 
 var (
 	// droppedLine is how ssh says that a connection has ended before any command could start.
-	droppedLine = regexp.MustCompile(`(?m)^(\w+_exchange_identification: |Connection closed by )`)
+	droppedLine = lazy.Regexp(`(?m)^(\w+_exchange_identification: |Connection closed by )`)
 	// aroundDrop matches that line, and the lines that may come with it.
-	aroundDrop = regexp.MustCompile(`\A((\w+_exchange_identification: |Connection (closed|reset) by |` +
+	aroundDrop = lazy.Regexp(`\A((\w+_exchange_identification: |Connection (closed|reset) by |` +
 		`banner exchange: |mux_client_request_session: |Control socket connect).*\n)+\z`)
 	// deniedWithHostPrompts is how ssh reports a failed login to a host that offers hostPrompts.
-	deniedWithHostPrompts = regexp.MustCompile(`Permission denied \(.*` + hostPrompts + `.*\n\z`)
+	deniedWithHostPrompts = lazy.Regexp(`Permission denied \(.*` + hostPrompts + `.*\n\z`)
 )
 
 // loginMessages is the standard error of ssh. It holds back the report of a dropped connection, which a retry may make
@@ -181,7 +181,7 @@ type loginMessages struct {
 func (m *loginMessages) Write(text []byte) (int, error) {
 	m.mu.Lock()
 	m.held = append(m.held, text...)
-	passes := m.released || len(m.held) > maxHeld || !aroundDrop.Match(m.held)
+	passes := m.released || len(m.held) > maxHeld || !aroundDrop().Match(m.held)
 	m.mu.Unlock()
 
 	if passes {
@@ -193,13 +193,13 @@ func (m *loginMessages) Write(text []byte) (int, error) {
 func (m *loginMessages) wasDropped() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return droppedLine.Match(m.held)
+	return droppedLine().Match(m.held)
 }
 
 func (m *loginMessages) release() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if deniedWithHostPrompts.Match(m.held) {
+	if deniedWithHostPrompts().Match(m.held) {
 		m.held = append(m.held, "For a login with a one-time code, set this for the host in ~/.ssh/config: "+
 			"PreferredAuthentications publickey,"+hostPrompts+"\n"...)
 	}

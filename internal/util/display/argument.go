@@ -11,7 +11,7 @@ func Argument(s string) string {
 	switch {
 	case Sentence(s) != s:
 		return "VALUE"
-	case needsNoQuotes.MatchString(s):
+	case needsNoQuotes().MatchString(s):
 		return s
 	}
 	return quoteForShell(s)

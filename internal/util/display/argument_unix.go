@@ -5,10 +5,12 @@ package display
 import (
 	"regexp"
 	"strings"
+
+	"pace-node/internal/util/lazy"
 )
 
 var (
-	needsNoQuotes = regexp.MustCompile(`^[\pL\pN_./-][\pL\pN_./:@%+=,-]*$`)
+	needsNoQuotes = lazy.Regexp(`^[\pL\pN_./-][\pL\pN_./:@%+=,-]*$`)
 	// singleQuote matches what ends single quotes. In PowerShell, the typographic forms do so too.
 	singleQuote = regexp.MustCompile(`['‘’‚‛]`)
 )

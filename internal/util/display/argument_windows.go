@@ -3,10 +3,12 @@ package display
 import (
 	"regexp"
 	"strings"
+
+	"pace-node/internal/util/lazy"
 )
 
 var (
-	needsNoQuotes = regexp.MustCompile(`^[\pL\pN_./\\-][\pL\pN_./\\:@+=~-]*$`)
+	needsNoQuotes = lazy.Regexp(`^[\pL\pN_./\\-][\pL\pN_./\\:@+=~-]*$`)
 	singleQuote   = regexp.MustCompile(`['‘’‚‛]`) // PowerShell treats these alike
 )
 
