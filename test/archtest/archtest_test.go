@@ -44,7 +44,7 @@ var layers = []string{
 	"cli/hostplan",
 	"cli/sshkey", "cli/ui", "cli/local", "cli/workstation", "cli/direct", "cli/viassh", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing", "cli/await", "cli/limited", "cli/review", "cli/confirmation",
-	"cli/export", "cli/runclient", "cli/doctor", "cli/setup", "cli",
+	"cli/export", "cli/runclient", "cli/doctor", "cli/setup", "cli/markdown", "cli",
 }
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
@@ -70,6 +70,7 @@ var owners = map[string][]string{
 	"go.yaml.in/":                {"machine/config", "bundle/paceyaml"},
 	"google.golang.org/protobuf": {"fleet"},
 	"github.com/restic/chunker":  {"bundle/cut"},
+	"github.com/gomarkdown/":     {"cli/markdown"},
 }
 
 // outOfReach names packages that another package must not import, although they come before it in layers.
