@@ -13,6 +13,7 @@ type Terminal struct {
 	Watched     bool // a person can see a question, but standard input may be a pipe or a file
 	Colour      bool // ANSI escapes are understood and wanted
 	Width       int  // in columns; 0 means no limit
+	Height      int  // in lines; 0 if it is unknown
 }
 
 // ThisTerminal describes this process's standard streams. It honours NO_COLOR and TERM=dumb.
@@ -22,12 +23,15 @@ func ThisTerminal() Terminal {
 		return Terminal{OnScreen: isTerminal(os.Stdout)}
 	}
 
-	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if it is unknown
+	width, height, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if it is unknown
 	colour := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 	if colour {
 		colour = enableANSI(os.Stdout)
 	}
-	return Terminal{OnScreen: true, Watched: true, Interactive: isTerminal(os.Stdin), Colour: colour, Width: width}
+	return Terminal{
+		OnScreen: true, Watched: true, Interactive: isTerminal(os.Stdin),
+		Colour: colour, Width: width, Height: height,
+	}
 }
 
 // MessageWidth returns how many columns a line on standard error can have without wrapping.
