@@ -9,6 +9,11 @@ import (
 
 // enableANSI turns on ANSI escapes, and reports whether the console supports them.
 func enableANSI(f *os.File) bool {
+	// Wine accepts the mode below, but counts an escape as text, and so breaks lines that fit.
+	if windows.NewLazySystemDLL("ntdll.dll").NewProc("wine_get_version").Find() == nil {
+		return false
+	}
+
 	h := windows.Handle(f.Fd())
 	var mode uint32
 	if windows.GetConsoleMode(h, &mode) != nil {
