@@ -24,6 +24,7 @@ git grep -IlzE "$path" | xargs -0 sed -Ei "s#$path#\1$new\2#g"
 
 # These name the module without a folder.
 go mod edit -module "$new"
+git grep -lzE "pacenode \"$old\"" '*.go' | xargs -0r sed -Ei "s#pacenode \"$old\"#pacenode \"$new\"#"
 sed -Ei "s#([\"(])$old(/\"|\|)#\1$new\2#g" test/archtest/*.go
 sed -Ei "s#^(\s*homepage += )\".*\"#\1\"https://$new\"#" installer/internal/linuxpkg/build.go
 

@@ -18,14 +18,17 @@ const (
 	usualHeight = 24
 )
 
-// showPage shows a Markdown page that exists, or its section, in a terminal.
+// showPage shows in a terminal what readPage finds under that name. Only Markdown is formatted.
 func showPage(s *session.Session, pages fs.FS, name string) error {
+	if !isMarkdown(name) {
+		text, _ := readFileOrFolder(pages, name)
+		return showLongText(s, text)
+	}
+
 	file, _, _ := strings.Cut(name, "#")
 	source, _ := readMarkdown(pages, name)
-	page := markdown.Page{Markdown: source, File: file, CanPrint: func(file string) bool {
-		_, found := readPage(pages, file)
-		return found
-	}}
+	page := markdown.Page{Markdown: source, File: file}
+	page.CanPrint = func(file string) bool { return canPrint(pages, file) }
 	return showLongText(s, markdown.Render(page, cmp.Or(s.UI.Terminal.Width, usualWidth), s.UI.Terminal.Colour))
 }
 

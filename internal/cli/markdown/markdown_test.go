@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"pace-node/docs"
+	pacenode "pace-node"
 )
 
 func render(source string, width int, colour bool) string {
@@ -112,11 +112,11 @@ var (
 )
 
 func TestRealPagesLoseNothingAndFit(t *testing.T) {
-	err := fs.WalkDir(docs.Pages, ".", func(file string, _ fs.DirEntry, err error) error {
+	err := fs.WalkDir(pacenode.Documentation, ".", func(file string, _ fs.DirEntry, err error) error {
 		if !strings.HasSuffix(file, ".md") {
 			return err
 		}
-		source, err := fs.ReadFile(docs.Pages, file)
+		source, err := fs.ReadFile(pacenode.Documentation, file)
 		t.Run(file, func(t *testing.T) {
 			for _, width := range []int{1, 80} {
 				coloured := render(string(source), width, true)
@@ -135,6 +135,7 @@ func TestRealPagesLoseNothingAndFit(t *testing.T) {
 }
 
 func checkNothingIsLost(t *testing.T, source, shown string) {
+	source = strings.ReplaceAll(source, "<br>", " ")
 	lines := strings.Split(shown, "\n")
 	for i := range lines {
 		lines[i] = strings.TrimSpace(lines[i])
