@@ -24,7 +24,7 @@ func newSite(t *testing.T, install func(h *kit.Host, version string, settings ..
 
 	s.voter.WriteScript("apply", "true") // The fleet's bundle has no package to go back to.
 	s.voter.Run(kit.PushSite, "rm -r /root/site")
-	s.voter.Copy(kit.Root+"docs/examples/upgrade", "/root/site")
+	s.voter.Run("pacectl new /root/site --example=upgrade")
 	return s
 }
 
