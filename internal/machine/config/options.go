@@ -128,7 +128,8 @@ func (o *options) declareNode(c *Config) {
 	o.add("advertise=HOST[:PORT]", text(&c.Advertise, checkAdvertise), "address that others dial (default: detected)")
 	o.add("admin-listen=[IP]:PORT", text(&c.AdminListen, checkListen),
 		`metrics, health, dashboard; "" is off`, emptyIsOff)
-	o.add("ssh-port=PORT", number(&c.SSHPort, 0, 65535), "let pacectl ssh reach the sshd on this port (default: off)")
+	o.add("ssh-port=PORT", number(&c.SSHPort, 0, 65535),
+		"experimental: let pacectl ssh reach the sshd on this port (default: off)")
 	o.add("proxy=URL", typed(&c.Proxy, proxy.Parse),
 		"reach voters and seeds through http://[USER:PASSWORD@]HOST:PORT", secret, notStored, emptyIsOff)
 
