@@ -10,7 +10,8 @@ type UnfinishedInstall struct {
 func (u UnfinishedInstall) Explanation() string {
 	text := "The package's install is not finished. Repeat it with all your PACE_ variables in place of SETTINGS"
 	if u.HadPin {
-		text += ", including PACE_FLEET_ID or PACE_JOIN"
+		text += ", including PACE_FLEET_ID or PACE_JOIN. That line is logged, so for an invite with several uses, " +
+			"read: pacectl help docs/install/linux.md#if-the-install-fails"
 	}
 	return text
 }
