@@ -26,6 +26,7 @@ type Proposal struct {
 	Archive  string // the SHA-256 of its files
 	Only     fleet.Selector
 	Restores int         // the number of the push that a rollback signs again; else 0
+	Signer   string      // the fingerprint of the key that will sign it; "" in a dry run, which reads no key
 	Selected api.Summary // the machines that it is for
 	Risks    []string    // the caller's own reasons to ask first
 }
@@ -102,9 +103,16 @@ func (r *Folder) baseline(c api.PushCount) int {
 func stillRollsOut(push api.Pushed) bool { return push.Failed == 0 && push.Outcome != api.PushStopped }
 
 // replaced returns the pushes that the folder replaces on some machine. It leaves out pushes with the same files.
+// If a target has failed, the newest push that its machines still run counts too. An older one does not, because a
+// machine that is off could keep it for months.
 func (r *Folder) replaced() []api.Pushed {
+	stillRuns := 0
+	for _, c := range r.proposal.Selected.Pushes {
+		stillRuns = max(stillRuns, r.baseline(c))
+	}
 	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
-		return r.proposal.Replaces(push) > 0 && push.Archive != r.proposal.Archive
+		isReplaced := r.proposal.Replaces(push) > 0 || push.Number == stillRuns
+		return isReplaced && push.Archive != r.proposal.Archive
 	})
 }
 
