@@ -20,5 +20,8 @@ func inShell(line string) *exec.Cmd {
 	return shell
 }
 
+// isJobOfShell is false, because Windows does not show whether an interactive shell has started a command.
+func isJobOfShell() bool { return false }
+
 // ignoreCtrlZ does nothing, because Ctrl-Z stops no process on Windows.
 func ignoreCtrlZ() (done func()) { return func() {} }
