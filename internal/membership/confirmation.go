@@ -60,6 +60,17 @@ func (m *Manager) CheckRestoreConfirmed() error {
 			" --via=THIS-HOST --fleet-id="+status.FleetID)
 }
 
+// SetResumedEarly saves statedir.Succession.ResumedEarly. It writes nothing if the value stays the same.
+func (m *Manager) SetResumedEarly(isEarly bool) error {
+	if m.Status().ResumedEarly == isEarly {
+		return nil
+	}
+	return m.SaveSuccession(func(saved *statedir.Succession) error {
+		saved.ResumedEarly = isEarly
+		return nil
+	})
+}
+
 // EndRestore records that an operator has checked the restored fleet, and has resumed its rollout.
 func (m *Manager) EndRestore() error {
 	return m.SaveSuccession(func(saved *statedir.Succession) error {

@@ -43,14 +43,16 @@ func (a fleetAdapter) LeaderID() string { return a.manager.Status().Leader.ID }
 func (a fleetAdapter) UsesHelper() bool { return a.helper.Configured() }
 func (a fleetAdapter) HasHelper() bool  { return a.helper.Usable() }
 
-func (a fleetAdapter) View() *fleet.View            { return a.manager.View() }
-func (a fleetAdapter) Describe() api.View           { return a.manager.Describe() }
-func (a fleetAdapter) RefusesWork() string          { return a.manager.RefusesWork() }
-func (a fleetAdapter) Clones() map[string]bool      { return a.manager.Clones() }
-func (a fleetAdapter) StaleEpoch() map[string]bool  { return a.manager.StaleEpoch() }
-func (a fleetAdapter) Restored() bool               { return a.manager.Restored() }
-func (a fleetAdapter) CheckRestoreConfirmed() error { return a.manager.CheckRestoreConfirmed() }
-func (a fleetAdapter) EndRestore() error            { return a.manager.EndRestore() }
+func (a fleetAdapter) View() *fleet.View             { return a.manager.View() }
+func (a fleetAdapter) Describe() api.View            { return a.manager.Describe() }
+func (a fleetAdapter) RefusesWork() string           { return a.manager.RefusesWork() }
+func (a fleetAdapter) Clones() map[string]bool       { return a.manager.Clones() }
+func (a fleetAdapter) StaleEpoch() map[string]bool   { return a.manager.StaleEpoch() }
+func (a fleetAdapter) Restored() bool                { return a.manager.Restored() }
+func (a fleetAdapter) CheckRestoreConfirmed() error  { return a.manager.CheckRestoreConfirmed() }
+func (a fleetAdapter) ResumedEarly() bool            { return a.manager.Status().ResumedEarly }
+func (a fleetAdapter) SetResumedEarly(is bool) error { return a.manager.SetResumedEarly(is) }
+func (a fleetAdapter) EndRestore() error             { return a.manager.EndRestore() }
 
 func (a fleetAdapter) FormerLabels() messages.FormerLabels {
 	return messages.FormerLabels(a.manager.Status().FormerLabels)

@@ -34,6 +34,8 @@ type Succession struct {
 	// RestoredAt is when this machine was restored from a backup, in Unix seconds. It is 0 again once an operator has
 	// resumed the rollout. Until then, the machine distrusts what the backup says about signers and confirmations.
 	RestoredAt int64 `json:"restored_at,omitempty"`
+	// ResumedEarly says that the rollout was resumed before the restore was confirmed, and has not been paused since.
+	ResumedEarly bool `json:"resumed_early,omitempty"`
 }
 
 // VoterToFollow names the voter that this machine must follow, by that voter's machine key.

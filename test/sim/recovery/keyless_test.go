@@ -10,7 +10,6 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/machine/config"
 	"pace-node/test/bundletest"
 	"pace-node/test/sim"
 )
@@ -84,24 +83,46 @@ func TestAKeyFromAfterTheBackupStillNeedsAConfirmation(t *testing.T) {
 	})
 }
 
-func TestAVoterThatResumedWithoutAKeyTakesNoSignerListUntilItIsConfirmed(t *testing.T) {
+// The fleet got its first key after the backup, and has removed mallory's. Only an offline machine knows of that.
+func TestAResumeWithoutAKeyLetsNoRemovedSignerBackIn(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		old, worker := s.Pair(sim.Provisioner)
-		voter := restoreWithoutKey(s, old, old.Backup())
-		followAndReport(s, voter, worker)
+		s.Allow("")
+		old, keyless := s.Pair()
+		witness := old.AddLearner()
+		backup := old.Backup()
+		x := &shops{Sim: s, ops: bundletest.NewKey(s.T), voter: old}
+		mallory, bob := bundletest.NewKey(s.T), bundletest.NewKey(s.T)
+		old.Trust(x.ops.Public)
+		witness.Trust(x.ops.Public)
+		before := x.signers(nil, []signed.Key{x.ops.Public, mallory.Public, bob.Public})
+		after := x.signers(before, nil, mallory.Public)
+		for _, list := range []signed.Chain{before, after} {
+			s.Must(old.Do(api.AddSigners.With(api.SignersRequest{Signed: list.Latest().Signed})))
+		}
+		s.Soon(trusts(witness, bob), sim.Not(trusts(witness, mallory)))
+		witness.Stop()
+
+		voter := restoreWithoutKey(s, old, backup)
+		followAndReport(s, voter, keyless)
 		s.Must(voter.Resume())
 
-		x, bob := &shops{Sim: s, ops: bundletest.NewKey(s.T), voter: voter}, bundletest.NewKey(s.T)
+		// A workstation that has missed the removal confirms the voter, and brings its old list.
 		voter.Trust(x.ops.Public)
-		worker.Trust(x.ops.Public)
-		list := x.signers(nil, []signed.Key{x.ops.Public, bob.Public})
-		s.Must(voter.Do(api.AddSigners.With(api.SignersRequest{Signed: list.Latest().Signed})))
-		s.Soon(trusts(worker, bob))
-		s.During(2*time.Minute, sim.Not(trusts(voter, bob)))
+		x.useWorkstation(before)
+		x.confirm(voter, voter)
+		s.Equal(len(voter.View().Signers()), 1)
+		voter.Restart()
+		s.During(2*time.Minute, sim.Not(trusts(voter, mallory)))
 
-		x.useWorkstation(list) // control
-		x.mustConfirm(config.ExitOK, voter)
-		s.Within(searchTime, trusts(voter, bob))
+		// The voter needs another resume, which waits for the removal.
+		s.Within(searchTime, witness.Start().Follows(voter), func() bool { return newerData(voter) != "" })
+		s.Must(voter.Do(api.Pause.With(api.None{})))
+		x.confirm(voter, voter)
+		s.Refused(voter.Resume(), mallory.Public.Fingerprint())
+
+		s.Must(voter.Do(api.AddSigners.With(api.SignersRequest{Signed: after.Latest().Signed, Restore: true})))
+		s.Must(voter.Resume()) // control
+		s.Soon(trusts(voter, bob), sim.Not(trusts(voter, mallory)))
 	})
 }
 

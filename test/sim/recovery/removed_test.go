@@ -308,7 +308,10 @@ func TestARestoredVoterResumesOnlyOnceItIsConfirmed(t *testing.T) {
 		s.During(time.Minute, sim.Not(trusts(voter, x.mallory)), sim.Not(trusts(voter, x.bob)))
 
 		x.useWorkstation(x.after) // control
+		s.Must(other.Do(api.Pause.With(api.None{})))
 		x.mustConfirm(config.ExitDeferred, other)
+		s.Within(searchTime, func() bool { return voter.API().Manager.CheckRestoreConfirmed() == nil })
+		s.Must(other.Resume())
 		s.Within(searchTime, trusts(voter, x.bob), sim.Not(trusts(voter, x.mallory)))
 	})
 }
