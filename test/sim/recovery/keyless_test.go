@@ -83,46 +83,62 @@ func TestAKeyFromAfterTheBackupStillNeedsAConfirmation(t *testing.T) {
 	})
 }
 
-// The fleet got its first key after the backup, and has removed mallory's. Only an offline machine knows of that.
+// lostRemoval is a fleet that got its first key after its backup, and then removed mallory's.
+// It was restored, and has resumed without a key. Only witness, which is off, knows of the removal.
+type lostRemoval struct {
+	*shops
+	mallory, bob     bundletest.Key
+	before, after    signed.Chain // the signer list with mallory, and without her
+	keyless, witness *sim.Machine
+}
+
+func resumeAfterLostRemoval(s *sim.Sim) *lostRemoval {
+	s.Allow("")
+	old, keyless := s.Pair()
+	x := &lostRemoval{shops: &shops{Sim: s, ops: bundletest.NewKey(s.T), voter: old}, keyless: keyless}
+	x.witness = old.AddLearner()
+	backup := old.Backup()
+
+	x.mallory = bundletest.NewKey(s.T)
+	x.bob = bundletest.NewKey(s.T)
+	old.Trust(x.ops.Public)
+	x.witness.Trust(x.ops.Public)
+	x.before = x.signers(nil, []signed.Key{x.ops.Public, x.mallory.Public, x.bob.Public})
+	x.after = x.signers(x.before, nil, x.mallory.Public)
+	for _, list := range x.after {
+		s.Must(old.Do(api.AddSigners.With(api.SignersRequest{Signed: list.Signed})))
+	}
+	s.Soon(trusts(x.witness, x.bob), sim.Not(trusts(x.witness, x.mallory)))
+	x.witness.Stop()
+
+	x.voter = restoreWithoutKey(s, old, backup)
+	followAndReport(s, x.voter, keyless)
+	s.Must(x.voter.Resume())
+	return x
+}
+
 func TestAResumeWithoutAKeyLetsNoRemovedSignerBackIn(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		s.Allow("")
-		old, keyless := s.Pair()
-		witness := old.AddLearner()
-		backup := old.Backup()
-		x := &shops{Sim: s, ops: bundletest.NewKey(s.T), voter: old}
-		mallory, bob := bundletest.NewKey(s.T), bundletest.NewKey(s.T)
-		old.Trust(x.ops.Public)
-		witness.Trust(x.ops.Public)
-		before := x.signers(nil, []signed.Key{x.ops.Public, mallory.Public, bob.Public})
-		after := x.signers(before, nil, mallory.Public)
-		for _, list := range []signed.Chain{before, after} {
-			s.Must(old.Do(api.AddSigners.With(api.SignersRequest{Signed: list.Latest().Signed})))
-		}
-		s.Soon(trusts(witness, bob), sim.Not(trusts(witness, mallory)))
-		witness.Stop()
-
-		voter := restoreWithoutKey(s, old, backup)
-		followAndReport(s, voter, keyless)
-		s.Must(voter.Resume())
+		x := resumeAfterLostRemoval(s)
+		voter := x.voter
 
 		// A workstation that has missed the removal confirms the voter, and brings its old list.
 		voter.Trust(x.ops.Public)
-		x.useWorkstation(before)
+		x.useWorkstation(x.before)
 		x.confirm(voter, voter)
 		s.Equal(len(voter.View().Signers()), 1)
 		voter.Restart()
-		s.During(2*time.Minute, sim.Not(trusts(voter, mallory)))
+		s.During(2*time.Minute, sim.Not(trusts(voter, x.mallory)))
 
 		// The voter needs another resume, which waits for the removal.
-		s.Within(searchTime, witness.Start().Follows(voter), func() bool { return newerData(voter) != "" })
+		s.Within(searchTime, x.witness.Start().Follows(voter), func() bool { return newerData(voter) != "" })
 		s.Must(voter.Do(api.Pause.With(api.None{})))
 		x.confirm(voter, voter)
-		s.Refused(voter.Resume(), mallory.Public.Fingerprint())
+		s.Refused(voter.Resume(), x.mallory.Public.Fingerprint())
 
-		s.Must(voter.Do(api.AddSigners.With(api.SignersRequest{Signed: after.Latest().Signed, Restore: true})))
+		s.Must(voter.Do(api.AddSigners.With(api.SignersRequest{Signed: x.after.Latest().Signed, Restore: true})))
 		s.Must(voter.Resume()) // control
-		s.Soon(trusts(voter, bob), sim.Not(trusts(voter, mallory)))
+		s.Soon(trusts(voter, x.bob), sim.Not(trusts(voter, x.mallory)))
 	})
 }
 
@@ -227,5 +243,24 @@ func TestAConfirmationWithoutAKeyNamesTheOtherWay(t *testing.T) {
 		voter, _ := s.Pair()
 		_, output := (&shops{Sim: s}).pacectl(voter, "recover", "--confirm="+voter.Key().String())
 		s.Contains(output, "--follow")
+	})
+}
+
+// A voter that was promoted after the resume has all secrets, and takes any list that a key of its own has signed.
+func TestAWorkstationSendsNoListThatLacksAReportedRemoval(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x := resumeAfterLostRemoval(s)
+		s.Must(x.voter.Promote(x.keyless.Trust(x.ops.Public)))
+		followAndReport(s, x.voter, x.witness.Start())
+
+		x.useWorkstation(x.before)
+		x.confirm(x.voter.Trust(x.ops.Public), x.voter)
+		_, output := x.pacectl(x.voter, "trust", "--fleet")
+		s.Contains(output, x.mallory.Public.Fingerprint())
+		s.During(time.Minute, sim.Not(trusts(x.keyless, x.mallory)))
+
+		// Control: if the workstation that removed her is lost, another one can remove her again.
+		x.pacectl(x.voter, "trust", "--fleet", "--remove", x.mallory.Public.Fingerprint(), "--key="+x.ops.File)
+		s.Soon(trusts(x.keyless, x.bob), sim.Not(trusts(x.keyless, x.mallory)))
 	})
 }
