@@ -56,10 +56,17 @@ func (h *Host) Await(field, value string) {
 	h.Until(fmt.Sprintf(`pacectl node --json | grep -qF '%q:%q'`, field, value))
 }
 
-// Found installs a version, and waits until any new fleet would be younger. Fleet ages count whole seconds.
+// Found installs a version, and waits until any new fleet would be younger.
 func (h *Host) Found(version string) {
 	h.t.Helper()
 	h.Install(version)
+	h.AwaitSeniority()
+}
+
+// AwaitSeniority waits until the host is a fleet of one, and any new fleet would be younger.
+// Fleet ages count whole seconds.
+func (h *Host) AwaitSeniority() {
+	h.t.Helper()
 	h.Await("mode", "solitary")
 	time.Sleep(time.Until(time.Unix(time.Now().Unix()+1, 0)))
 }
