@@ -20,7 +20,7 @@ type advice struct {
 // adviceVerbs has the commands that the status may suggest, and whether a machine's name follows.
 // A test in package cli looks up this package's commands in the real pacectl.
 var adviceVerbs = map[string]bool{
-	"show": true, "output": true, "hold": true, "apply --now": true, "apply": true, "demote": true, "release": true,
+	"show": true, "output": true, "hold": true, "apply": true, "demote": true, "release": true,
 	"machines": false, "rollout resume": false, "push": false, "label": false, "secret set": false, "rollback": false,
 }
 
@@ -107,8 +107,6 @@ func (w *world) commandFor(a advice, verdict planner.Verdict) string {
 	switch a.verb {
 	case "hold", "apply", "demote":
 		return a.verb + " " + a.machine.id
-	case "apply --now":
-		return "apply " + a.machine.id + " now"
 	case "rollout resume":
 		if len(a.args) == 0 {
 			return "unpause"

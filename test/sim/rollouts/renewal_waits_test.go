@@ -102,7 +102,10 @@ func TestRenewalWithoutAStuckPushObeysReady(t *testing.T) {
 		s.web.name = "next"
 		s.startPush(s.web, "--canary="+canary.Name)
 
-		s.Contains(s.wantProblem("renewal-overdue", busy).Detail, "a build")
+		problem := s.wantProblem("renewal-overdue", busy)
+		s.Contains(problem.Detail, "a build")
+		s.Contains(problem.Remedy, "--now")
+		s.Contains(problem.Detail, "ignores the ready script")
 		s.Equal(s.askedDuring(30*time.Second, busy) <= 2, true)
 		s.setJob("", busy)
 		s.keepServing(lifetime/2, busy)
