@@ -7,6 +7,7 @@ package signing
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -96,10 +97,14 @@ func NextSerial(s *session.Session, f *session.Fleet, own ssh.PublicKey) (int64,
 // SerialAfter returns a serial for a new bundle or secret. It exceeds the serials in earlier, which the fleet reported.
 // It ignores those that are far in the future, and may sleep until the leader would accept the new serial.
 //
+// The serial also exceeds the time of each signer's removal. Machines count a removed key's serials up to that time,
+// so they would ignore a label that is signed in the same second, or with a slower clock.
+//
 // Over ssh, SerialAfter also saves the serial that it returns, and the next one exceeds it. Otherwise a hacked host
 // could get one bundle signed with a high serial, and later replay it over a newer bundle.
 func SerialAfter(s *session.Session, f *session.Fleet, earlier ...int64) (serial int64, err error) {
-	serial = signed.NextSerial(s.Now(), earlier...)
+	signers, _ := reportedSigners(s) // A list that cannot be read must not prevent a push.
+	serial = signed.NextSerial(s.Now(), slices.AppendSeq(slices.Clone(earlier), maps.Values(signers.Removed))...)
 	if s.Via.Host != "" {
 		err = workstation.Update(func(state *workstation.State) error {
 			known := state.Fleets[f.FleetID]
