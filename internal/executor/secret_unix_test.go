@@ -7,9 +7,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/test/bundletest"
 )
 
@@ -91,8 +93,10 @@ func TestRemovedKeyNeitherSignsNorBlocksASecret(t *testing.T) {
 	m.request.Secrets.Signed = theirs
 	m.applies(file)
 	m.request.Secrets.Signed = ours
-	m.applies(file)
-	m.ran("apply password:theirs apply password:theirs") // Another key brings back no older value.
+	if m.start(file) == nil {
+		t.Fatal("another key brings back an older value, or apply succeeds without that value")
+	}
+	m.ran("apply password:theirs")
 
 	check(t, m.home.Distrust(t.Context(), stolen.Public.Fingerprint()))
 	m.applies(file)
@@ -188,6 +192,20 @@ func TestOutputMasksSecrets(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After a restore, only the machine knows of a value that was signed while the clocks were ahead.
+func TestRefusedSecretNamesADateInTheFuture(t *testing.T) {
+	m := newMachine(t, "")
+	bundle := m.bundle(1, "apply")
+	ahead := time.Now().AddDate(0, 4, 0)
+	m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", ahead.Unix(), "ahead")}
+	m.applies(bundle)
+
+	m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", time.Now().Unix(), "now")}
+	if err := m.start(bundle); err == nil || !strings.Contains(err.Error(), terms.FormatTime(ahead)) {
+		t.Errorf("the machine answers %v", err)
+	}
 }
 
 // After a restore, the fleet may offer a value that lies between the last good one and one that has failed.
