@@ -22,11 +22,11 @@ func recoverCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Bring back a fleet that lost its voters",
-		Long: "Bring back a fleet whose voters are lost for good.\n" +
+		Long: "Bring back a fleet whose voters are lost for good.\n\n" +
 			"First run it on one machine, which becomes the only voter. After a restore, skip that.\n" +
-			"Then run it with --confirm and that machine's key on your workstation. All machines then follow it.\n" +
+			"Then run it with --confirm and that machine's key on your workstation. All machines then follow it.\n\n" +
 			"To undo that, confirm the key of an earlier voter, with --via to that machine.\n" +
-			"On a machine that trusts no signing key, run it with --follow instead.\n" +
+			"On a machine that trusts no signing key, run it with --follow instead.\n\n" +
 			"On a former voter, --follow with its own key makes it lead again, with the state that it has kept.\n" +
 			"On a learner, --follow with the leader's key also fetches the fleet's state again.",
 		Example:     "  sudo pacectl recover\n  pacectl recover --confirm=KEY --via=birch --fleet-id=ID",

@@ -20,13 +20,16 @@ import (
 )
 
 const restoreHelp = `Bring back a fleet that lost all voters, from a backup.
+Nothing rolls out until you run: pacectl rollout resume
+
 With --to, log in to a Linux host over ssh, install pace-node, and make the host the only voter.
 Then confirm it with your signing key, so that all machines follow it, and use it from now on.
 If that is interrupted, run the same command again. The exit status is 75 if some machines are offline.
+
 Without --to, only make this machine the voter, and print the other steps. Stop pace-node first.
 A fleet that has no signing key is restored without --to.
-The new voter gets a new key and id, and the key of the backup's voter is revoked.
-Nothing rolls out until you run: pacectl rollout resume`
+
+The new voter gets a new key and id, and the key of the backup's voter is revoked.`
 
 func restoreCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{

@@ -48,12 +48,12 @@ func runCmd(s *session.Session) *cobra.Command {
 		Use:   "run MACHINES -- COMMAND...",
 		Short: "Sign a command and run it on machines",
 		Long: "Sign a command, and run it once on each machine, as root, without a shell and without input.\n" +
-			"It gets the same variables and secrets as a bundle's apply.\n" +
+			"It gets the same variables and secrets as a bundle's apply.\n\n" +
 			"Ctrl-C starts no further machines. A second Ctrl-C stops the commands that have started.\n" +
-			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n" +
+			"If the command reboots a machine, --batch waits until that machine is back, for up to --timeout.\n\n" +
 			"The exit status is 0 only if it succeeded on every selected machine.\n" +
 			"If you name one machine and redirect the output, you get the command's exact standard output.\n" +
-			"The exit status is then 65 if that output has a masked secret, or was cut.\n" +
+			"The exit status is then 65 if that output has a masked secret, or was cut.\n\n" +
 			"To read the output meanwhile or later, use \"pacectl history MACHINE\" and \"pacectl output --attempt\".",
 		Example: "  pacectl run --all -- uname -r\n" +
 			"  pacectl run role=web --batch=1 -- systemctl restart nginx\n" +
