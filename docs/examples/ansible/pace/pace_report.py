@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 from ansible.plugins.callback import CallbackBase
 
@@ -35,6 +36,14 @@ class CallbackModule(CallbackBase):
         # group_by and add_host change only Ansible's memory.
         if result.is_changed() and result._task.action.split(".")[-1] not in ("group_by", "add_host"):
             self.report_task("changed", result)
+
+    def v2_runner_on_skipped(self, result):
+        # Report only what check mode skips. A false "when" gives a skip_reason, unless no_log hides that.
+        when = result._task.when
+        items = result._result.get("results", [result._result])
+        by_condition = all("skip_reason" in item or (when and "censored" in item) for item in items)
+        if not by_condition or re.search(r"not\W+ansible_check_mode", str(when)):
+            self.report_task("skipped", result)
 
     def v2_runner_on_failed(self, result, ignore_errors=False):
         if not ignore_errors:
