@@ -21,7 +21,10 @@ export function duration(ms, short = false) {
   return short && unit === 'minute' ? `${amount} min` : count(amount, unit);
 }
 
-export const ago = (ms, short) => (ms < 60_000 ? 'just now' : `${duration(ms, short)} ago`);
+export function ago(ms, short) {
+  if (ms < -60_000) return `${duration(-ms, short)} in the future`; // Clocks may differ by less, and not be wrong.
+  return ms < 60_000 ? 'just now' : `${duration(ms, short)} ago`;
+}
 
 export function lastSeen(machine) {
   if (machine.status === 'online') return 'now';

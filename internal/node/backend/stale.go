@@ -55,6 +55,7 @@ func (b *Backend) onlineFor(member fleet.Member) time.Duration {
 // member, or the zero time. listenedMS is for how long this node has listened.
 func offlineMS(member fleet.Member, seen time.Time, listenedMS int64) int64 {
 	approvalIsDated := member.ApprovedAt >= int64(wire.EarliestCreated) // Otherwise the leader's clock was not set.
+	sinceApproval := max(ageMS(member.ApprovedAt), 0)
 
 	switch {
 	case !seen.IsZero():
@@ -63,8 +64,8 @@ func offlineMS(member fleet.Member, seen time.Time, listenedMS int64) int64 {
 	case !approvalIsDated:
 		return listenedMS
 	case member.Awaited: // The fleet's state proves that it has never connected since its approval.
-		return ageMS(member.ApprovedAt)
+		return sinceApproval
 	default: // It may have joined through another voter, long after this node's start.
-		return min(listenedMS, ageMS(member.ApprovedAt))
+		return min(listenedMS, sinceApproval)
 	}
 }

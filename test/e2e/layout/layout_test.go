@@ -60,6 +60,21 @@ func TestPageShowsTheCertificateThatExpiresFirst(t *testing.T) {
 	b.Shows("#queue .bad", "2001")
 }
 
+func TestPageTellsTheFutureFromNow(t *testing.T) {
+	t.Parallel()
+	f, host := newExampleFleet(), lab.NewHost(t)
+	pushes := f.fleet.Rollout.History
+	pushes[0].At = minutesAgo(-(3*24 + 1) * 60)
+	pushes[1].At = time.Now().Unix() + 30 // Clocks may differ by that much, although none is wrong.
+	host.Serve("127.0.0.1:6690", f.page())
+
+	b := browser.New(t, host)
+	b.Open(pageAddress)
+	b.Shows("#history li:nth-child(1) time", "3 days", "future")
+	b.Shows("#history li:nth-child(2) time", "now")
+	b.Fits("a date in the future")
+}
+
 func TestPageNamesTheGroupThatAChangeWaitsFor(t *testing.T) {
 	t.Parallel()
 	f, host := newExampleFleet(), lab.NewHost(t)
