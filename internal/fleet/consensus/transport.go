@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -98,6 +99,30 @@ func (t *transport) keepsUp(id string, since time.Time, index uint64) bool {
 	latest, _ := t.accepted.Load(id)
 	accepted, _ := latest.(acceptance) // Without an acceptance, this is the zero value, which is never recent.
 	return accepted.at.After(since) && accepted.index >= index
+}
+
+// ownTerm returns this voter's term, or 0 while raft starts. A request from an earlier term must not be sent.
+// The transport answers it with this term instead, which ends raft's sender for that voter.
+//
+// That sender can outlive its term, and then reads the next leader's entries or snapshot. To the receiver, those look
+// forged. Raft raises the term before it stores them, so a check after the request was built finds every such request.
+func (t *transport) ownTerm() uint64 {
+	if node := t.redial.raft.Load(); node != nil {
+		return node.CurrentTerm()
+	}
+	return 0
+}
+
+// InstallSnapshot implements raft.Transport. It sends no request from an earlier term; see ownTerm.
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, to raft.ServerAddress, r *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse,
+	state io.Reader,
+) error {
+	if term := t.ownTerm(); term > r.Term {
+		*answer = raft.InstallSnapshotResponse{Term: term}
+		return nil
+	}
+	return t.NetworkTransport.InstallSnapshot(id, to, r, answer, state)
 }
 
 // RequestVote implements raft.Transport. It refuses an answer with an implausibly high term.

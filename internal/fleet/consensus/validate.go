@@ -64,13 +64,16 @@ func newValidator(f *fsm, snapshots raft.SnapshotStore, term uint64) *validator 
 	return &validator{fsm: f, snapshots: snapshots, log: limit.NewLog(f.cfg.Logger), term: ceiling{start: term}}
 }
 
+// blamelessError is a reason to refuse a request that an honest voter can send. The sender logs it, and retries.
+type blamelessError struct{ error }
+
 // refuse answers a request that check has failed with err.
 func (v *validator) refuse(rpc *raft.RPC, err error) {
 	if errors.Is(err, fleet.ErrFormatNewer) {
 		// This version cannot read the fleet's data, so this voter stops voting until its next start.
 		// Nothing is stored, so if the sender lied about the format, a restart fixes this voter.
 		v.fsm.fail(err)
-	} else {
+	} else if _, blameless := errors.AsType[blamelessError](err); !blameless {
 		v.log.Warn("invalid", "Refused an invalid message from another voter, which may be broken or compromised",
 			"error", fmt.Sprintf("%.200s", err))
 	}
@@ -100,9 +103,10 @@ func (v *validator) check(rpc *raft.RPC) error {
 
 		// Validating the snapshot consumes it, so raft gets a copy.
 		state, err := io.ReadAll(rpc.Reader) // The transport limits it to request.Size.
-		if err == nil {
-			_, err = restoreFleet(state, v.fsm.cfg.FleetID)
+		if err != nil || int64(len(state)) < request.Size {
+			return blamelessError{errors.New("the connection ended before the whole snapshot arrived")}
 		}
+		_, err = restoreFleet(state, v.fsm.cfg.FleetID)
 		rpc.Reader = bytes.NewReader(state)
 		return err
 	}
@@ -152,7 +156,7 @@ func checkEntry(entry *raft.Log, index, maxTerm uint64) error {
 func (v *validator) checkSnapshotHeader(request *raft.InstallSnapshotRequest) error {
 	own, err := v.snapshots.List() // this voter's snapshots, newest first
 	if err != nil {
-		return err
+		return blamelessError{err}
 	}
 
 	// A snapshot cannot end in a later term than its sender's. Its list of voters cannot be newer than its last entry.
@@ -165,7 +169,8 @@ func (v *validator) checkSnapshotHeader(request *raft.InstallSnapshotRequest) er
 		return errors.New("invalid snapshot header")
 	case len(own) > 0 && request.LastLogIndex < own[0].Index:
 		// The log entries that follow the older snapshot may be deleted already.
-		return errors.New("the snapshot is older than this voter's")
+		// An honest voter's snapshot can arrive this late after a partition or a pause.
+		return blamelessError{errors.New("the snapshot is older than this voter's")}
 	}
 
 	if err := v.term.check("term", request.Term); err != nil {
