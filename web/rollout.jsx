@@ -72,10 +72,13 @@ function describeStage({ number: current, count: stages, machines, next, group, 
   return waitsFor ? `${text} The next (${next}) waits for ${waitsFor} in the group “${group}”.` : text;
 }
 
-const Skip = ({ command }) => command && (
+const Skip = ({ stage }) => stage?.skip && (
   <>
-    <p class="small muted">If the change is good and cannot wait, skip that stage:</p>
-    <Command text={command} />
+    <p class="small muted">
+      If the change is good and cannot wait, skip that stage
+      {stage.waits_for && `. The next stage may then restart or reboot, even while ${stage.waits_for} is down`}:
+    </p>
+    <Command text={stage.skip} />
   </>
 );
 
@@ -94,7 +97,7 @@ function Changes() {
             {change.also && ` The same stop holds back ${change.also.join(', ')}.`}
           </Reason>
           {change.stage && <Reason>{describeStage(change.stage)}</Reason>}
-          {change.why && change.progress !== 'paused' && <Skip command={change.stage?.skip} />}
+          {change.why && change.progress !== 'paused' && <Skip stage={change.stage} />}
         </div>
       ))}
       {changes.length > maxChanges && <p class="small muted">For more, run <code>pacectl rollout</code></p>}

@@ -87,7 +87,7 @@ func TestPageNamesTheGroupThatAChangeWaitsFor(t *testing.T) {
 
 	b := browser.New(t, host)
 	b.Open(pageAddress)
-	b.Shows("#changes", stage.Group, stage.Skip)
+	b.Shows("#changes", stage.Group, stage.Skip, stage.WaitsFor+" is down")
 	b.Fits("a change that waits for a stage")
 }
 
