@@ -38,11 +38,11 @@ class CallbackModule(CallbackBase):
             self.report_task("changed", result)
 
     def v2_runner_on_skipped(self, result):
-        # Report only what check mode skips. A false "when" gives a skip_reason, unless no_log hides that.
-        when = result._task.when
+        # Report what check mode skips. A false "when" gives a skip_reason instead.
+        # no_log hides that reason. Such a task is reported too, because it may test a login.
         items = result._result.get("results", [result._result])
-        by_condition = all("skip_reason" in item or (when and "censored" in item) for item in items)
-        if not by_condition or re.search(r"not\W+ansible_check_mode", str(when)):
+        by_condition = all("skip_reason" in item for item in items)
+        if not by_condition or re.search(r"not\W+ansible_check_mode", str(result._task.when)):
             self.report_task("skipped", result)
 
     def v2_runner_on_failed(self, result, ignore_errors=False):
