@@ -69,9 +69,12 @@ func (v *View) LabelChanges(id string) (changes []*LabelChange) {
 }
 
 // LabelSerial returns the highest serial among the signed changes for these machines, or 0.
-func (v *View) LabelSerial(ids []string) (serial int64) {
+// It ignores serials that are far in the future at the Unix time now, because one of those would hide all others.
+func (v *View) LabelSerial(ids []string, now int64) (serial int64) {
+	latestClock := now + int64(terms.MaxClockSkew.Seconds()) // An earlier leader's clock may have been this far ahead.
 	for _, labelChange := range v.data.LabelChanges {
-		if labelChange.Serial > serial && slices.ContainsFunc(ids, labelChange.isFor) {
+		isHigher := labelChange.Serial > serial && !terms.InFuture(labelChange.Serial, latestClock)
+		if isHigher && slices.ContainsFunc(ids, labelChange.isFor) {
 			serial = labelChange.Serial
 		}
 	}

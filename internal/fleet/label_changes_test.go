@@ -63,3 +63,13 @@ func TestOldestLabelChangesMakeRoom(t *testing.T) {
 	must(t, s, signedLabel("role=db", id(1)))
 	equal(t, slices.Concat(keptFor(s, 0), keptFor(s, 1)), []string{"role=db"})
 }
+
+// The signer ignores a serial from the future, but must still exceed the change that it made a moment ago.
+func TestLabelFromTheFutureHidesNoOtherSerial(t *testing.T) {
+	const now = 1_800_000_000
+	s := newFleet(t, RoleLearner)
+	s.view.data.LabelChanges = []*LabelChange{
+		{Machines: []string{id(1)}, Serial: now + 86400}, {Machines: []string{id(1)}, Serial: now + 1},
+	}
+	equal(t, s.View().LabelSerial([]string{id(1)}, now), int64(now+1))
+}
