@@ -88,6 +88,10 @@ func NextSerial(s *session.Session, f *session.Fleet, own ssh.PublicKey) (int64,
 		return highest.At + 1, nil
 	}
 
+	if signers, _ := reportedSigners(s); signers.Removes(highest.Signer) { // Its future dates no longer count.
+		return serial, nil
+	}
+
 	// The highest serial cannot be verified, so keep the lower serial, and warn that machines may refuse it.
 	s.UI.Note("push #%d is dated %s. Until then, machines that trust its signer refuse this one. "+
 		"If they do, ask that signer to push", highest.Number, signedAt)
