@@ -76,7 +76,7 @@ const Skip = ({ stage }) => stage?.skip && (
   <>
     <p class="small muted">
       If the change is good and cannot wait, skip that stage
-      {stage.waits_for && `. The next stage may then restart or reboot, even while ${stage.waits_for} is down`}:
+      {stage.waits_for && `. The next stage may then restart or reboot, even if ${stage.waits_for} is down`}:
     </p>
     <Command text={stage.skip} />
   </>
