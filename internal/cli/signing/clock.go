@@ -88,8 +88,9 @@ func NextSerial(s *session.Session, f *session.Fleet, own ssh.PublicKey) (int64,
 		return highest.At + 1, nil
 	}
 
-	if signers, _ := reportedSigners(s); signers.Removes(highest.Signer) { // Its future dates no longer count.
-		return serial, nil
+	signers, _ := reportedSigners(s)
+	if removedAt, removed := signers.Removed[highest.Signer]; removed && removedAt < serial {
+		return serial, nil // A removed key's serials count only up to its removal.
 	}
 
 	// The highest serial cannot be verified, so keep the lower serial, and warn that machines may refuse it.
