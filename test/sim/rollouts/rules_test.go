@@ -16,7 +16,6 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
-	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/planner"
@@ -493,11 +492,11 @@ func (s *scenario) isBad(name string) (bad bool) {
 	return bad
 }
 
-// withoutLostMachines drops the ids that the fleet no longer lists, because push refuses those.
+// withoutLostMachines drops the ids and labels that no machine has any more, because push refuses those.
 func (s *scenario) withoutLostMachines(only fleet.Selector) fleet.Selector {
 	return slices.DeleteFunc(slices.Clone(only), func(word string) bool {
-		_, isMember := s.view.Member(word)
-		return selector.LooksLikeID(word) && !isMember
+		matches := func(m fleet.Member) bool { return fleet.Selector{word}.Selects(&m) }
+		return !slices.ContainsFunc(slices.Collect(s.view.Members()), matches)
 	})
 }
 
