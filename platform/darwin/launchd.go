@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/util/display"
 	"pace-node/packaging"
@@ -161,6 +162,13 @@ func (l launchd) Register(ctx context.Context, r host.Registration, report *host
 func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, report *host.Report) {
 	l.updateFirewall(ctx, r.Name, "--add", report)
 	l.updateFirewall(ctx, r.Name, "--unblockapp", report)
+
+	for _, surface := range r.Surfaces {
+		if surface.Name == config.SurfaceAdmin && surface.ReachableByOthers() {
+			report.Notef("every network can read the metrics on port %d, because the application firewall allows "+
+				"whole programs. To end that, set --admin-listen=127.0.0.1:%[1]d", surface.Port)
+		}
+	}
 }
 
 // updateFirewall runs the firewall's tool with an action, such as "--add", for the program that the plist names.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 )
 
@@ -17,11 +18,18 @@ type firewall func(action, name string, args ...string) bool
 
 // firewallRules returns a rule for each port that other machines can reach, as "NAME|ARG|ARG...".
 // The service's settings record the installed rules in the same form.
-func firewallRules(r host.Registration) (rules []string) {
+// The metrics have no password, so their port gets a rule only if r lists networks.
+func firewallRules(r host.Registration, report *host.Report) (rules []string) {
 	for _, surface := range r.Surfaces {
 		if !surface.ReachableByOthers() {
 			continue
 		}
+		if surface.Name == config.SurfaceAdmin && len(r.Allow) == 0 {
+			report.Notef("port %d gets no firewall rule, because the metrics have no password. To open it, "+
+				"list the networks of your fleet and your monitoring in --firewall-allow", surface.Port)
+			continue
+		}
+
 		rule := []string{
 			r.Name + " " + surface.Name + " " + surface.Proto + "/" + surface.PortText(),
 			"dir=in",

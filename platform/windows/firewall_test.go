@@ -15,7 +15,7 @@ func TestFirewallSurvivesAnyFailure(t *testing.T) {
 		return firewallRules(host.Registration{Name: "PaceNode", Allow: allow, Surfaces: []config.Surface{
 			{Name: "node", Proto: "tcp", Port: 6674, Scope: config.ScopeNetwork},
 			{Name: "admin", Proto: "tcp", Port: 6690, Scope: config.ScopeLoopback},
-		}})
+		}}, new(host.Report))
 	}
 	narrow := rulesFor("10.0.0.0/8")
 	for failAt := range 6 {
@@ -58,8 +58,22 @@ func TestFirewallSurvivesAnyFailure(t *testing.T) {
 
 func TestRulesAreScopedToTheProgram(t *testing.T) {
 	reply := config.Surface{Name: config.SurfaceReply, Proto: "udp", Scope: config.ScopeSegment}
-	rules := firewallRules(host.Registration{Name: "PaceNode", Program: `C:\p.exe`, Surfaces: []config.Surface{reply}})
+	r := host.Registration{Name: "PaceNode", Program: `C:\p.exe`, Surfaces: []config.Surface{reply}}
+	rules := firewallRules(r, new(host.Report))
 	if len(rules) != 1 || !strings.Contains(rules[0], `|program=C:\p.exe|`) || strings.Contains(rules[0], "service=") {
 		t.Errorf("got %q", rules)
+	}
+}
+
+func TestMetricsOpenOnlyToListedNetworks(t *testing.T) {
+	r := host.Registration{Surfaces: new(config.Config{AdminListen: ":6690"}).Surfaces()}
+	var report host.Report
+	if rules := firewallRules(r, &report); rules != nil || len(report.Notes) != 1 {
+		t.Errorf("without networks: the rules %q, and the notes %q", rules, report.Notes)
+	}
+
+	r.Allow = []string{"10.0.0.0/8"}
+	if rules := firewallRules(r, &report); len(rules) != 1 || !strings.Contains(rules[0], "|remoteip=10.0.0.0/8|") {
+		t.Errorf("with a network: %q", rules)
 	}
 }
