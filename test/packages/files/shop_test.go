@@ -45,7 +45,7 @@ func TestShop(t *testing.T) {
 }
 
 func (s *shop) join(h *kit.Host, name string) {
-	h.Run("hostname "+name, "systemctl start ssh")
+	h.Run("hostname "+name, "systemctl start ssh nginx")
 	h.Install(kit.New, s.lb1.Invite())
 	h.Await("mode", "learner")
 }
