@@ -33,6 +33,7 @@ func TestClientVerifiesEveryRequestAcrossExpiryAndAnElection(t *testing.T) {
 	// Clients check the dates, the name and the CA. --fail also notices another server than ours.
 	var requests []string
 	for _, server := range servers {
+		server.Run("systemctl start nginx")
 		name := fmt.Sprintf("web%d.example.com", server.Number)
 		operator.Until("pacectl label " + server.Node().ID + " role=web tls-name=" + name + " --key=/root/ops --yes")
 		requests = append(requests, fmt.Sprintf(
