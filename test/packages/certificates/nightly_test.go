@@ -23,7 +23,7 @@ func TestClientVerifiesEveryRequestAcrossExpiryAndAnElection(t *testing.T) {
 	operator := voters[0]
 
 	operator.Copy(kit.Root+"docs/examples/nginx-tls", "/root/tls")
-	operator.Run("/root/tls/make-ca", "cp /root/tls/server/trusted.pem /root/tls/site/")
+	operator.Run("/root/tls/make-ca example.com", "cp /root/tls/server/trusted.pem /root/tls/site/")
 	for _, voter := range voters {
 		voter.Copy(operator.Path("/root/tls/voter"), "/root/voter")
 		voter.Run(fmt.Sprintf("/root/voter/install %.0fm", lifetime.Minutes()))
