@@ -30,18 +30,19 @@ func TestSetupByHand(t *testing.T) {
 	birch.Asks(alder)
 	nodes := map[string]*lab.Node{"alder": alder, "birch": birch, "laptop": lan.Host().Node("laptop")}
 	homes := map[string]string{"alder": t.TempDir(), "birch": t.TempDir(), "laptop": t.TempDir()}
-	motds := t.TempDir()
+	placed := t.TempDir()
 	tools := sshTools(t, homes, alder, birch)
 
-	// The machines share one disk, so each gets its own file in place of /etc/motd.
-	ownMotd := strings.NewReplacer(
-		"to: /etc/motd}", "to: "+motds+"/alder, only: alder}, {from: motd.tmpl, to: "+motds+"/birch, only: birch}",
-		"/etc/motd", motds+"/$PACE_NAME")
+	// The machines share one disk, so each gets its own file in place of /etc/pace-hello.
+	ownFile := strings.NewReplacer(
+		"to: /etc/pace-hello}", "to: "+placed+"/alder, only: alder}, "+
+			"{from: hello.tmpl, to: "+placed+"/birch, only: birch}",
+		"/etc/pace-hello", placed+"/$PACE_NAME")
 
 	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
 	for _, line := range typed.FindAllStringSubmatch(string(page), -1) {
 		node := nodes[line[1]]
-		command := ownMotd.Replace(line[2])
+		command := ownFile.Replace(line[2])
 		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)
 		cmd.Dir = homes[node.Name]
 		cmd.Env = append(cmd.Env, "HOME="+cmd.Dir, "SSH_ASKPASS="+tools+"/askpass", "SSH_ASKPASS_REQUIRE=force")
@@ -67,9 +68,9 @@ func TestSetupByHand(t *testing.T) {
 	lab.Check(t, err)
 
 	for _, name := range []string{"alder", "birch"} {
-		motd, err := os.ReadFile(filepath.Join(motds, name))
+		hello, err := os.ReadFile(filepath.Join(placed, name))
 		lab.Check(t, err)
-		lab.Contains(t, string(motd), name)
+		lab.Contains(t, string(hello), name)
 	}
 }
 
