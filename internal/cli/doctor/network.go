@@ -101,12 +101,18 @@ func checkNAT(d *diagnostics) findings {
 	return passed("No NAT was detected")
 }
 
+// adviseProxy returns a finding with the command that stores the proxy and its password.
+func adviseProxy(verdict, detail string) findings {
+	const command = "pace-node --install-service --proxy=http://USER:PASSWORD@HOST:PORT"
+	return found(verdict, detail+suggest.WithoutSudo(), command)
+}
+
 // checkProxy reports a proxy password that every account can read. Otherwise it names the HTTP proxy, if one is set.
 func checkProxy(d *diagnostics) findings {
 	switch {
 	case d.proxyExposed:
-		return found(problem, "Every account can read the proxy's password in the service's settings. "+
-			"Delete it there. This command stores it where only the service can read it", setProxy)
+		return adviseProxy(problem, "Every account can read the proxy's password in the service's settings. "+
+			"Delete it there. This command stores it where only the service can read it")
 	case d.node.Endpoints.Proxy != "":
 		return passed("Connections to voters and seeds use the proxy " + d.node.Endpoints.Proxy)
 	}
