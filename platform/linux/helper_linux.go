@@ -35,13 +35,17 @@ func (s systemd) CheckFile(path string) error {
 	}
 
 	for name := target; name != "/"; name = filepath.Dir(name) {
-		if isOnlyForRoot(name) {
-			quoted := display.Argument(name)
-			return host.NewError("the service runs as the account "+accountName+", but only root may use "+name,
-				"If that account does not exist yet, first install without this file. "+
-					"Then give the account access: "+
-					"sudo chgrp "+accountName+" "+quoted+" && sudo chmod g+rX "+quoted)
+		if !isOnlyForRoot(name) {
+			continue
 		}
+
+		what := "the service runs as the account " + accountName + ", but only root may use " + name
+		if name != target { // Access to the folder would also show the account the other files there.
+			return host.NewError(what, "Move "+target+" to a folder such as "+safeFolders+".")
+		}
+		quoted := display.Argument(name)
+		return host.NewError(what, "If that account does not exist yet, first install without this file. "+
+			"Then give the account access: sudo chgrp "+accountName+" "+quoted+" && sudo chmod g=rX "+quoted)
 	}
 	return nil
 }

@@ -41,11 +41,12 @@ func checkPath(path string, want kind) error {
 		// its owner and its group are not checked. A sticky folder such as /tmp is safe: there, users cannot rename
 		// each other's entries.
 		if mode&worldWrite != 0 && mode&fs.ModeSticky == 0 {
-			return writableByOthers(path+", the parent of the state directory,", detail, "chmod o-w "+quoted)
+			return writableByOthers(path+", the parent of the state directory,", detail, "chmod +t "+quoted)
 		}
 	case owner != self && owner != rootUID:
 		return foreign(fmt.Sprintf("%s belongs to user %d", path, owner),
-			fmt.Sprintf("sudo mv %s %s # or run this as that user", quoted, display.Argument(path+".foreign")))
+			fmt.Sprintf("sudo mv %s %s # only if nothing else uses it; or run this as that user",
+				quoted, display.Argument(path+".foreign")))
 	case want == kindOwned:
 		return nil // For this kind, only the owner matters.
 	case mode&fs.ModeSymlink != 0:
@@ -54,7 +55,8 @@ func checkPath(path string, want kind) error {
 		return wrongType(path)
 	case owner != self: // An earlier case has refused every other owner but root.
 		return host.WithFix(ErrUnsafe, fmt.Sprintf("%s belongs to root, but the node runs as user %d", path, self),
-			fmt.Sprintf("sudo chown -R %d %s # or use another --state-dir", self, quoted))
+			fmt.Sprintf("sudo chown -R %d %s # only if nothing else uses it; or use another --state-dir",
+				self, quoted))
 	case mode&groupOrWorldWrite != 0:
 		return writableByOthers(path, detail, "chmod go-w "+quoted)
 	case want == kindSecret && mode&groupOrWorldAny != 0:
