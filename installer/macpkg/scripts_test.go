@@ -272,6 +272,7 @@ func (m *mac) called(want ...string) {
 
 const (
 	plistOfNode    = "/Library/LaunchDaemons/io.pace.node.plist"
+	firewallAsk    = "socketfilterfw --getappblocked /opt/pace-node/bin/pace-node"
 	firewallAdd    = "socketfilterfw --add /opt/pace-node/bin/pace-node"
 	firewallOpen   = "socketfilterfw --unblockapp /opt/pace-node/bin/pace-node"
 	bootOutNode    = "launchctl bootout system/io.pace.node"

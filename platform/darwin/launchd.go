@@ -160,6 +160,11 @@ func (l launchd) Register(ctx context.Context, r host.Registration, report *host
 }
 
 func (l launchd) OpenFirewall(ctx context.Context, r host.Registration, report *host.Report) {
+	if state, _ := l.run(ctx, firewall, "--getappblocked", r.Program); strings.Contains(state, "is blocked") {
+		report.Notef("the application firewall blocks pace-node. To allow it, run: sudo %s --unblockapp %s",
+			firewall, display.Argument(r.Program))
+		return
+	}
 	l.updateFirewall(ctx, r.Name, "--add", report)
 	l.updateFirewall(ctx, r.Name, "--unblockapp", report)
 

@@ -41,6 +41,7 @@ type fakeMac struct {
 	stopped                            time.Time
 	actions                            []string        // those that change something
 	allowed                            map[string]bool // programs in the firewall
+	blocked                            bool            // the administrator has blocked the program
 }
 
 func onMac(t *testing.T, test func(*testing.T, *fakeMac)) {
@@ -60,6 +61,11 @@ func onMac(t *testing.T, test func(*testing.T, *fakeMac)) {
 func (m *fakeMac) run(_ context.Context, tool string, args ...string) (out string, err error) {
 	failed := errors.New("exit status 5")
 	switch action := args[0]; {
+	case action == "--getappblocked":
+		if m.blocked {
+			return "Incoming connection to " + args[1] + " is blocked.", nil
+		}
+		return "", nil
 	case tool == firewall:
 		m.allowed[args[1]] = action != "--remove"
 		return "", nil
@@ -214,6 +220,15 @@ func TestInstallFailures(t *testing.T) {
 }
 
 // Accepting the networks would open the program to all of them.
+func TestAdministratorsBlockStays(t *testing.T) {
+	m := &fakeMac{blocked: true, allowed: map[string]bool{}}
+	var report host.Report
+	launchd{root: t.TempDir(), run: m.run}.OpenFirewall(t.Context(), host.Registration{Program: "/p"}, &report)
+	if len(m.allowed) != 0 || len(report.Notes) != 1 {
+		t.Errorf("the firewall has %v, and the notes are %q", m.allowed, report.Notes)
+	}
+}
+
 func TestFirewallAllowIsRefused(t *testing.T) {
 	onMac(t, func(t *testing.T, m *fakeMac) {
 		_, err := m.Install(t.Context(), host.Registration{Program: program, Allow: []string{"10.0.0.0/8"}})
