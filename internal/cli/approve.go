@@ -217,7 +217,8 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	// Labels are signed for an id, but the operator has compared only the key. A hacked voter could pair that key with
 	// the id of another machine, which would then get the labels.
 	if request.ID != key.MachineID() {
-		return nil, ui.Refusal(wire.CodeKeyMismatch.String(), "Approve it without --label, then run: pacectl label",
+		return nil, ui.Refusal(wire.CodeKeyMismatch.String(),
+			"Approve it without --label, then run: pacectl label MACHINE KEY=VALUE",
 			"nothing was approved, because the request's id does not belong to its key")
 	}
 	// The signature names the fleet. So first verify the fleet id that the ssh host claims.

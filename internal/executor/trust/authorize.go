@@ -89,5 +89,6 @@ func CheckSelector(h signed.Header, id string, labels map[string]string) error {
 		return nil
 	}
 	return fmt.Errorf("%w: %.80q does not match the labels that this machine has accepted; "+
-		"to change them, run: pacectl label", ErrNotSelected, strings.Join(h.Only, " "))
+		"read: pacectl help docs/troubleshooting.md#a-machines-labels-differ",
+		ErrNotSelected, strings.Join(h.Only, " "))
 }
