@@ -34,11 +34,13 @@ type QueryAnswer struct {
 // Its lists are never null. Agents, Classes, DataPlugins and Machines are always empty, and the only collective (a
 // group of machines in Choria) is "provisioning". Those fields exist because helpers written for Choria expect them.
 type Inventory struct {
-	Agents         []string       `json:"agents"`
-	Classes        []string       `json:"classes"`
-	Collectives    []string       `json:"collectives"`
-	DataPlugins    []string       `json:"data_plugins"`
-	Machines       []string       `json:"machines"`
+	Agents      []string `json:"agents"`
+	Classes     []string `json:"classes"`
+	Collectives []string `json:"collectives"`
+	DataPlugins []string `json:"data_plugins"`
+	Machines    []string `json:"machines"`
+	// Facts has id, name, hostname, os, arch, platform, cpus, addresses (a list), memory (bytes), kernel, booted,
+	// distribution, distribution_version, distribution_name (Linux) and release (Windows), if known.
 	Facts          map[string]any `json:"facts"`
 	MainCollective string         `json:"main_collective"`
 	Upgradable     bool           `json:"upgradable"` // the machine accepts bundles, which install upgrades
