@@ -3,7 +3,6 @@ package executor
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"path/filepath"
 	"sync"
@@ -70,7 +69,7 @@ func (st *stateStore) load() (state, error) {
 	// Starting empty would accept old bundles again, so only the administrator may delete the file.
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.loadErr = fmt.Errorf("cannot read %s: %w; to forget earlier bundles, delete it", st.path, err)
+	st.loadErr = durable.CannotRead(st.path, err, "to forget earlier bundles, delete it")
 	return state{}, st.loadErr
 }
 

@@ -65,8 +65,8 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot read %s: %w; to forget which files were placed, "+
-			"move it and the folder %q beside it elsewhere", path, err, copiesDir)
+		return nil, durable.CannotRead(path, err,
+			fmt.Sprintf("to forget which files were placed, move it and the folder %q beside it elsewhere", copiesDir))
 	}
 
 	p.ledger.RecordSuccess(lastGood)

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -53,7 +52,7 @@ func (l *startedList) add(c signed.Command, number int64, now time.Time) {
 func (s *Service) readStarted() (l startedList, err error) {
 	path := filepath.Join(s.home.Dir, startedFile)
 	if err := durable.ReadJSON(path, &l); err != nil {
-		return startedList{}, fmt.Errorf("cannot read %s: %w; to forget earlier runs, delete it", path, err)
+		return startedList{}, durable.CannotRead(path, err, "to forget earlier runs, delete it")
 	}
 	return l, nil
 }

@@ -7,7 +7,6 @@ package trust
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -94,13 +93,4 @@ type Claim struct {
 	Identity
 	Name         string   // the machine's
 	LabelChanges []string // signed documents, oldest first
-}
-
-// cannotRead returns the error for one of the executor's records. fix is the advice for a damaged record.
-// It is left out if this account just may not read the file, because deleting a good record loses data.
-func cannotRead(what string, err error, fix string) error {
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("cannot read %s: %w", what, err)
-	}
-	return fmt.Errorf("cannot read %s: %w; %s", what, err, fix)
 }

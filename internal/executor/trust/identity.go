@@ -38,7 +38,7 @@ func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) 
 // readIdentity returns the executor's record. If there is no file yet, it returns an empty Identity and no error.
 func (h Home) readIdentity() (recorded Identity, err error) {
 	if err := durable.ReadJSON(h.identityPath(), &recorded); err != nil {
-		return Identity{}, cannotRead(h.identityPath(), err, "to record it again, delete it")
+		return Identity{}, durable.CannotRead(h.identityPath(), err, "to record it again, delete it")
 	}
 	return recorded, nil
 }

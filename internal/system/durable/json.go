@@ -44,6 +44,24 @@ func ReadJSON(path string, v any) error {
 	return DecodeJSON(data, v)
 }
 
+// IsDamaged reports whether an error from reading and decoding a file means that its content is lost.
+// A file may be intact if it is too new, or if the system refuses to read it, as with "too many open files".
+func IsDamaged(err error) bool {
+	if _, isFromSystem := errors.AsType[*fs.PathError](err); isFromSystem {
+		return IsUnreadable(err)
+	}
+	return !errors.Is(err, ErrNewerFormat)
+}
+
+// CannotRead returns the error for a file that cannot be read or decoded.
+// It adds the advice ifDamaged only for a damaged file, because giving up an intact file loses data.
+func CannotRead(what string, err error, ifDamaged string) error {
+	if !IsDamaged(err) {
+		return fmt.Errorf("cannot read %s: %w", what, err)
+	}
+	return fmt.Errorf("cannot read %s: %w; %s", what, err, ifDamaged)
+}
+
 // WriteJSON replaces a file with v, as WriteFileAtomic does.
 func WriteJSON(path string, v any, mode fs.FileMode) error {
 	data, err := json.Marshal(v)
