@@ -3,11 +3,13 @@ package executor
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"pace-node/internal/files"
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/util/lazy"
 )
 
 // afterPlacing adds the outcome of placing an attempt's files. After a restart, an attempt places them a second time.
@@ -40,8 +42,16 @@ func afterReverting(a messages.SideEffects, outcome files.Outcome) messages.Side
 	return a
 }
 
+// fullList matches a result of appendPaths that already ends with a count.
+var fullList = lazy.Regexp(`(?s)^(.*) and (\d{1,7}) more$`)
+
 // appendPaths adds as many paths to a list as fit, and counts the others.
 func appendPaths(text string, paths []string) string {
+	if match := fullList().FindStringSubmatch(text); match != nil {
+		counted, _ := strconv.Atoi(match[2])
+		return fmt.Sprintf("%s and %d more", match[1], counted+len(paths))
+	}
+
 	const room = messages.MaxSideEffects - len(" and 1000000 more")
 	for i, path := range paths {
 		longer := strings.TrimPrefix(text+", "+path, ", ")
