@@ -116,6 +116,9 @@ func (s *Shell) askUntilRoot(out *ui.Console) (password string, err error) {
 			return "", s.ctx.Err()
 		}
 		typed, err := askPassword("Password for sudo on " + display.Sentence(s.Host) + ": ")
+		if errors.Is(err, process.ErrInterrupted) {
+			return "", err
+		}
 		if err != nil || len(typed) == 0 {
 			return "", s.noRoot("sudo on "+s.Host+" wants a password, and none was typed",
 				"Run this in a terminal and type it, or use an account whose sudo needs no password.")

@@ -5,16 +5,24 @@
 package signing
 
 import (
+	"errors"
+
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/system/process"
 )
 
 // LoadKey returns the key that --key names, or the account's usual one.
 func LoadKey(out *ui.Console, file string) (ssh.Signer, error) {
 	key, err := sshkey.LoadSigner(file, nil) // nil: ask for a passphrase on the terminal
-	if err != nil {
+	switch {
+	case errors.Is(err, process.ErrInterrupted):
+		return nil, err
+	case errors.Is(err, sshkey.ErrWrongPassphrase):
+		return nil, ui.UsageError("Run the command again, or sign with another --key.", "%v", err)
+	case err != nil:
 		return nil, ui.UsageError(missingKeyHint, "%v", err)
 	}
 

@@ -12,6 +12,9 @@ import (
 	"golang.org/x/term"
 )
 
+// ErrInterrupted says that the user has pressed Ctrl-C instead of typing a passphrase.
+var ErrInterrupted = errors.New("interrupted")
+
 // AskPassphrase prints prompt to stderr and reads a line from the terminal, without echo.
 // Like ssh, it finds the terminal even if stdin carries data, such as a secret's value.
 // On Ctrl-C it restores the terminal and fails. Do not read from the terminal after that, because the abandoned read
@@ -55,7 +58,7 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	case <-done:
 		return passphrase, err
 	case <-interrupted:
-		return nil, errors.Join(errors.New("interrupted"), term.Restore(input, stateWithEcho))
+		return nil, errors.Join(ErrInterrupted, term.Restore(input, stateWithEcho))
 	}
 }
 
