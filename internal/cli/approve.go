@@ -234,10 +234,24 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	noteAll(s, review.SecretsByLabels(f, []member{{ID: request.ID, Name: requestName(request)}}, change.LabelEdit))
 	requests, err := with.signer.Requests(s, f, change, []member{{ID: request.ID}})
 	if err != nil {
-		return nil, err
+		return nil, adviseSigningKey(err)
 	}
 	ref.Labels = &requests[0] // One machine needs only one request.
-	return session.Call(s, api.Approve, ref)
+	done, err := session.Call(s, api.Approve, ref)
+	return done, adviseSigningKey(err)
+}
+
+// adviseSigningKey corrects the flag in an error about the signing key. err may be nil.
+// Package signing and the voters advise --key, which in approve is the machine's key.
+func adviseSigningKey(err error) error {
+	if err == nil {
+		return nil
+	}
+	rename := strings.NewReplacer("another --key", "another --"+signingKeyFlag, "with --key", "with --"+signingKeyFlag)
+	failure := api.FailureOf(err)
+	failure.Reason = rename.Replace(failure.Reason)
+	failure.Remedy = rename.Replace(failure.Remedy)
+	return &failure
 }
 
 func autoApprove(s *session.Session, typed string) (*api.Done, error) {
