@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
+	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/cli/workstation"
 	"pace-node/internal/fleet"
@@ -131,10 +132,10 @@ func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 		ConfirmJoin: func(hosts string, labels map[string]string) error {
 			return limited.ConfirmJoin(s, hosts, labels, options.Yes)
 		},
-		Label: func(ids []string, labels map[string]string, keyFile string) error {
+		Label: func(ids []string, labels map[string]string, signer *signing.LabelSigner) error {
 			args := slices.Concat(ids, fleet.LabelWords(labels))
-			signing := labelOptions{keyFile: keyFile, yes: options.Yes}
-			return quietly(func() error { return labelMachines(s, args, signing) })
+			flags := labelOptions{signer: signer, yes: options.Yes}
+			return quietly(func() error { return labelMachines(s, args, flags) })
 		},
 		Promote: func(ids []string) error {
 			f, members, err := s.SelectMachines(ids)

@@ -46,6 +46,8 @@ type Node struct {
 	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys
 	Removed    []string `json:"removed"`     // the fingerprints of the signing keys that it has removed
 	SignerList bool     `json:"signer_list"` // it follows a fleet's signer list
+	// Labels are those that its scripts see. It is nil if the host does not say.
+	Labels map[string]string `json:"labels"`
 
 	// The other fields are zero until the node has started once.
 	Key         identity.PublicKey `json:"key,omitzero"`

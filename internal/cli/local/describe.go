@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"os"
 
 	"pace-node/internal/cli/hostplan"
@@ -52,6 +53,10 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	node.SignerList = following.ID != ""
 	if node.Removed, err = home.RemovedKeys(); err != nil {
 		return err
+	}
+	if labels, err := home.ReadLabels(); err == nil { // A damaged record must not stop init.
+		node.Labels = map[string]string{}
+		maps.Copy(node.Labels, labels.Assigned())
 	}
 
 	record, key, err := m.readKey()

@@ -26,6 +26,8 @@ const maxBatchBytes = terms.MaxSignedLabels - (5 << 10)
 type LabelSigner struct {
 	KeyFile string     // the --key flag; may be empty
 	Key     ssh.Signer // nil until it is needed
+
+	loadErr error // why Key could not be loaded
 }
 
 // Requests returns the requests that make a change on members. change has the labels and the typed selector.
@@ -52,10 +54,11 @@ func (l *LabelSigner) Requests(
 	if err := CheckClocks(s, f); err != nil {
 		return nil, err
 	}
-	if l.Key == nil {
-		if l.Key, err = LoadKey(s.UI, l.KeyFile); err != nil {
-			return nil, err
-		}
+	if l.Key == nil && l.loadErr == nil {
+		l.Key, l.loadErr = LoadKey(s.UI, l.KeyFile)
+	}
+	if l.loadErr != nil {
+		return nil, l.loadErr
 	}
 	change.Fleet = f.FleetID
 	// The serial must exceed the serial of these machines' last change of labels.

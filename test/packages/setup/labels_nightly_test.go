@@ -3,6 +3,7 @@
 package setup
 
 import (
+	"strings"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -35,4 +36,52 @@ func TestLabelsAreWrittenOnce(t *testing.T) {
 	w.does("pacectl add host2 host3 host4 --labels-from=site --yes")
 	late.Run("test -e /etc/web")
 	w.does("pacectl status --check")
+}
+
+func TestInitSignsLabelsAfterAWrongPassphrase(t *testing.T) {
+	hosts := kit.BootLAN(t, 4)
+	alder, birch := hosts[1], hosts[2]
+	w := newWorkstation(t, hosts[0])
+	for name, h := range map[string]*kit.Host{"alder": alder, "birch": birch, "cedar": hosts[3]} {
+		w.allow(h, name, "", knownHostKey)
+	}
+	alder.Found(kit.New)
+	birch.Install(kit.New)
+	alder.Approve(birch.Run("pace-node --print-identity"))
+	birch.Await("mode", "learner")
+	alder.Until("pacectl label host2 site=bergen", "pacectl label host3 site=oslo")
+	w.does("ssh-keygen -q -t ed25519 -N sesame -f ops")
+
+	initFleet := func(passphrase string, prompts int) kit.Result {
+		t.Helper()
+		answers := map[string]string{`\(yes, no\)`: "yes", "[Pp]assphrase for.*:": passphrase}
+		result := w.types("pacectl init alder birch --key=ops", answers)
+		if asked := strings.Count(result.Output, "Passphrase for"); asked != prompts {
+			t.Errorf("init has asked for the passphrase %d times, want %d", asked, prompts)
+		}
+		return result
+	}
+	initFleet("barley", 3).Exits(1)
+	w.does("pacectl init alder birch --yes").Contains("pacectl label " + birch.Node().ID + " site=oslo")
+	initFleet("sesame", 1).Exits(0)
+
+	// Nothing is left to sign, although no bundle has brought the labels yet. Nor does an invite's label need that.
+	initFleet("sesame", 0).Exits(0)
+	w.does("pacectl add cedar --label=site=molde --yes")
+	w.does("pacectl add cedar --yes").Omits("pacectl label")
+
+	answers := map[string]string{"[Pp]assphrase for.*:": "sesame"}
+	w.does("pacectl new site")
+	w.types("pacectl push site --soak=0", answers).Exits(0)
+	w.types(`pacectl run --all -- printenv PACE_LABEL_site`, answers).Exits(0).Contains("bergen", "oslo", "molde")
+}
+
+func TestInitDoesNotAskAgainForTheKeyThatItCreates(t *testing.T) {
+	hosts := kit.BootLAN(t, 2)
+	w := newWorkstation(t, hosts[0])
+	w.allow(hosts[1], "alder", "", knownHostKey)
+
+	answers := map[string]string{`\(yes, no\)`: "yes", "[Pp]assphrase.*:": "sesame"}
+	w.types("pacectl init alder --label=site=oslo", answers).Exits(0).Omits("Passphrase for /")
+	w.does("pacectl machines").Contains("site=oslo")
 }
