@@ -62,15 +62,16 @@ func TestInitSignsLabelsAfterAWrongPassphrase(t *testing.T) {
 		return result
 	}
 	initFleet("barley", 3).Exits(1)
-	w.does("pacectl init alder birch --yes").Contains("pacectl label " + birch.Node().ID + " site=oslo")
-	initFleet("sesame", 1).Exits(0)
+	initFleet("sesame", 0).Exits(0).Contains("pacectl label " + birch.Node().ID).Omits("site=oslo")
+	answers := map[string]string{"[Pp]assphrase for.*:": "sesame"}
+	w.types("pacectl label host2 site=bergen", answers).Exits(0)
+	w.types("pacectl label host3 site=oslo", answers).Exits(0)
 
 	// Nothing is left to sign, although no bundle has brought the labels yet. Nor does an invite's label need that.
-	initFleet("sesame", 0).Exits(0)
+	initFleet("sesame", 0).Exits(0).Omits("pacectl label")
 	w.does("pacectl add cedar --label=site=molde --yes")
 	w.does("pacectl add cedar --yes").Omits("pacectl label")
 
-	answers := map[string]string{"[Pp]assphrase for.*:": "sesame"}
 	w.does("pacectl new site")
 	w.types("pacectl push site --soak=0", answers).Exits(0)
 	w.types(`pacectl run --all -- printenv PACE_LABEL_site`, answers).Exits(0).Contains("bergen", "oslo", "molde")
