@@ -9,10 +9,14 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"pace-node/internal/api"
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/system/process"
 )
+
+// IsMissingKey reports whether an error of LoadKey is about the key itself, and not about typing its passphrase.
+func IsMissingKey(err error) bool { return api.FailureOf(err).Remedy == missingKeyHint }
 
 // LoadKey returns the key that --key names, or the account's usual one.
 func LoadKey(out *ui.Console, file string) (ssh.Signer, error) {
