@@ -39,13 +39,13 @@ func (s systemd) CheckFile(path string) error {
 			continue
 		}
 
-		what := "the service runs as the account " + accountName + ", but only root may use " + name
+		quoted := display.Argument(target)
+		fix := "If that account does not exist yet, first install without this file. Then give the account access"
 		if name != target { // Access to the folder would also show the account the other files there.
-			return host.NewError(what, "Move "+target+" to a folder such as "+safeFolders+".")
+			fix += " with this command, and move the file to " + safeFolders
 		}
-		quoted := display.Argument(name)
-		return host.NewError(what, "If that account does not exist yet, first install without this file. "+
-			"Then give the account access: sudo chgrp "+accountName+" "+quoted+" && sudo chmod g=rX "+quoted)
+		return host.NewError("the service runs as the account "+accountName+", but only root may use "+name,
+			fix+": sudo chgrp "+accountName+" "+quoted+" && sudo chmod g=rX,o= "+quoted)
 	}
 	return nil
 }
