@@ -21,7 +21,9 @@ func TestOnlyADamagedRecordIsGivenUp(t *testing.T) {
 			m.reboot()
 			return fmt.Sprint(m.start(m.bundle(1, "good")))
 		},
-		"placed-files.json": func(m *machine) string { return fmt.Sprint(placer.Machine{Dir: m.home.Dir}.Open(fleet, 0)) },
+		"placed-files.json": func(m *machine) string {
+			return fmt.Sprint(placer.Machine{Dir: m.home.Dir}.Open(fleet, 0))
+		},
 	}
 	faults := map[string]func(path string) error{
 		"damaged":     func(path string) error { return os.WriteFile(path, []byte("{"), 0o600) },
