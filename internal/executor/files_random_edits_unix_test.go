@@ -71,8 +71,13 @@ func (h *history) editAsUser() {
 			continue
 		}
 
+		// Half of an attempt may have brought the original back. With her edit, it is the next original.
+		isBack := !h.intact && (file.content == e.original || slices.Contains(e.laterOriginals, file))
 		delete(h.work, file.content)
 		file.content = h.nextWriting(path)
+		if isBack {
+			e.laterOriginals = append(e.laterOriginals, file)
+		}
 		h.note("  a user writes %v to %s", file, path)
 		check(h.t, os.WriteFile(h.root+path, []byte(file.content), 0))
 		h.seen[path] = file
