@@ -88,6 +88,13 @@ func macTools(service string) []tool {
 	}
 }
 
+// The registry keys with the rules of Windows Defender Firewall.
+const (
+	localRulesKey  = `HKLM\SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy\FirewallRules`
+	groupPolicyKey = `HKLM\SOFTWARE\Policies\Microsoft\WindowsFirewall`
+	intuneKey      = `HKLM\SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy\Mdm`
+)
+
 func windowsTools(service string) []tool {
 	// events prints the newest count entries of an event log that match query. /rd:true puts the newest first.
 	events := func(log, query, count string) tool {
