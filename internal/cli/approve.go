@@ -74,7 +74,7 @@ func approveCmd(s *session.Session) *cobra.Command {
 				"To let it join now, run pacectl invite here, and on that machine: sudo pacectl join -",
 				"%s was rejected, so it does not ask to join for an hour; nothing was approved", args[0])
 		case cmd.Flags().Changed("key"):
-			return s.UI.Done(approveByKey(s, waiting, *key, with))
+			return s.UI.Done(approveByKey(s, waiting, approvesByName, *key, with))
 		case s.UI.Interactive() && canReview:
 			return reviewRequests(s, waiting, with)
 		case approvesByName || approvesWithLabels:
@@ -181,7 +181,10 @@ func askIfKeyMatches(out *ui.Console) (answer string, ok bool) {
 	return answer, ok
 }
 
-func approveByKey(s *session.Session, waiting []joinRequest, typed string, with approval) (*api.Done, error) {
+// approveByKey approves the request that has the typed key. named says that the operator has also named the machine.
+func approveByKey(
+	s *session.Session, waiting []joinRequest, named bool, typed string, with approval,
+) (*api.Done, error) {
 	key, err := parseKey(typed)
 	if err != nil {
 		return nil, err
@@ -191,6 +194,15 @@ func approveByKey(s *session.Session, waiting []joinRequest, typed string, with 
 		if r.Key == key.String() {
 			return approve(s, r, with)
 		}
+	}
+	if len(waiting) == 0 {
+		return nil, ui.Refusal(api.CodeUnknownMachine, "On that machine, run: sudo pacectl status",
+			"no machine is waiting to join; nothing was approved")
+	}
+	if !named { // The requests may be those of other machines, or one of them may be an impostor's.
+		return nil, ui.Refusal(wire.CodeKeyMismatch.String(), "Check for a typo. If the machine is waiting with "+
+			"another key, do not approve it. To see the join requests, run: pacectl approve --list",
+			"no waiting machine has that key; nothing was approved")
 	}
 	return nil, ui.Refusal(wire.CodeKeyMismatch.String(), "Check for a typo. If there is no typo, do not approve it.",
 		"the key does not match the join request; nothing was approved")
