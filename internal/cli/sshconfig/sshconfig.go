@@ -138,9 +138,16 @@ func (s Settings) Command(ctx context.Context, target Target, options, command [
 // EarlierSettings returns the names of the user's own ssh settings that conflict with our settings for MACHINE.pace.
 // ssh uses the first value that it finds, so the user's settings would win if our lines were appended to the file.
 func EarlierSettings(ctx context.Context) (names []string) {
-	// "ssh -G" connects to nothing, and prints the settings that it would use for a host. If ssh fails or is missing,
-	// no conflict is reported.
-	output, _ := exec.CommandContext(ctx, "ssh", "-G", "-T", "example"+Suffix).Output()
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return nil
+	}
+	// With -F, ssh skips the system's file. That file cannot conflict, because ssh reads it after the user's.
+	userFile := filepath.Join(home, ".ssh", "config")
+
+	// "ssh -G" connects to nothing, and prints the settings that it would use for a host. If ssh fails, or if ssh or
+	// the file is missing, no conflict is reported.
+	output, _ := exec.CommandContext(ctx, "ssh", "-F", userFile, "-G", "-T", "example"+Suffix).Output()
 	for line := range strings.Lines(string(output)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if defeatsOurs(name, value) {
