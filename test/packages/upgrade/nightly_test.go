@@ -161,4 +161,8 @@ func TestExampleRollsBack(t *testing.T) {
 	s.wantVersion(kit.Next)
 	s.canary.Run("test -e /root/bad-version-ran", "! dpkg -s pace-node")
 	s.canary.IsConfined()
+
+	// A machine from "pacectl add" has no package, but the bundle may have only the deb.
+	s.voter.Run("rm " + bareProgram)
+	s.push(s.voter.Package(kit.Next, "deb"), "--yes").Exits(0)
 }
