@@ -18,7 +18,7 @@ const (
 )
 
 // TestPorts has other members open new connections to this voter, because a new firewall rule usually spares the
-// open ones. A member that does not answer is left out of the result. Only a voter gets any result.
+// open ones. A member that does not answer is left out of the result. On a learner, it returns no ports.
 func (b *Backend) TestPorts(ctx context.Context, _ api.Sender, _ api.None) (api.PortTests, error) {
 	status := b.Manager.Status()
 	self, _ := status.Self()
