@@ -41,13 +41,13 @@ func (s *Service) refreshDigests(ctx context.Context) {
 // The caller holds healthMu.
 func (s *Service) compareHelpers(view *fleet.View) {
 	own := s.digests[s.node.ID()]
-	var otherHelper, otherArguments []string // the voters, such as "birch (script)" and "cedar"
+	var withOtherHelper, withOtherArguments []string // the voters, such as "birch (script)" and "cedar"
 	for _, id := range s.votersToCompare(view) {
 		parts := own.DifferingParts(s.digests[id])
 		if slices.Equal(parts, []string{helper.PartArguments}) {
-			otherArguments = append(otherArguments, s.name(id))
+			withOtherArguments = append(withOtherArguments, s.name(id))
 		} else if len(parts) > 0 {
-			otherHelper = append(otherHelper, s.name(id)+" ("+strings.Join(parts, ", ")+")")
+			withOtherHelper = append(withOtherHelper, s.name(id)+" ("+strings.Join(parts, ", ")+")")
 		}
 	}
 
@@ -57,9 +57,9 @@ func (s *Service) compareHelpers(view *fleet.View) {
 		s.cfg.Board.Set(len(voters) > 0, check,
 			detail+", so another leader may give machines other values. Voters compare once a minute")
 	}
-	report(conditions.HelpersDiffer, "The helper on %s differs from the helper on the leader %s", otherHelper)
+	report(conditions.HelpersDiffer, "The helper on %s differs from the helper on the leader %s", withOtherHelper)
 	report(conditions.HelperArgumentsDiffer,
-		"The helper on %s has other arguments or data files than on the leader %s", otherArguments)
+		"The helper on %s has other arguments or data files than on the leader %s", withOtherArguments)
 }
 
 // votersToCompare returns the ids of the other voters, if this node leads. The caller holds healthMu.
