@@ -78,7 +78,44 @@ type ConfigureBody struct {
 // ConfigureAnswer is the answer of the step configure.
 type ConfigureAnswer struct {
 	Digest string `json:"digest"` // a hash of the configuration's files, in 64 hex digits; see QueryAnswer.ConfigDigest
+
+	// Same is set if the machine had this configuration from this fleet already, apart from renewals.
+	Same bool `json:"same,omitempty"`
+	// Changes is set only in a dry run. Version 0.1.0 sets neither field.
+	Changes *AnswerChanges `json:"changes,omitempty"`
 }
+
+// AnswerChanges says how the helper's answer differs from the one that a machine has. It holds no values.
+type AnswerChanges struct {
+	First bool           `json:"first,omitempty"` // the machine has no intact answer from this fleet, so all is added
+	List  []AnswerChange `json:"list"`            // empty if nothing changes
+	More  int            `json:"more,omitempty"`  // how many changes did not fit into the list
+}
+
+// MaxAnswerChanges is the most entries in AnswerChanges.List.
+const MaxAnswerChanges = 500
+
+// AnswerChange is a setting or a file that differs. It is renewed if it differs only in certificates whose keys the
+// machine has, and in those keys. Each of those certificates must keep its issuer and its names.
+type AnswerChange struct {
+	Action string `json:"action"` // removed, changed, added or renewed
+	Kind   string `json:"kind"`   // setting or file
+	Name   string `json:"name"`   // for a file, its path in provisioned/current
+}
+
+// The values of AnswerChange.Action and AnswerChange.Kind.
+const (
+	ActionRemoved = "removed"
+	ActionChanged = "changed"
+	ActionAdded   = "added"
+	ActionRenewed = "renewed"
+
+	KindSetting = "setting"
+	KindFile    = "file"
+)
+
+// AnswerActions is the order of a list of changes. The riskiest come first, because a long list is cut.
+var AnswerActions = []string{ActionRemoved, ActionChanged, ActionAdded, ActionRenewed}
 
 // ShutdownBody is the body of the step shutdown, which stops the node. The machine itself keeps running.
 type ShutdownBody struct {

@@ -282,32 +282,37 @@ func (a *Agent) Shutdown(ctx context.Context, s api.Step[wire.ShutdownBody]) (ap
 func (a *Agent) Configure(ctx context.Context, s api.Step[wire.ConfigureBody]) (wire.ConfigureAnswer, error) {
 	var answer wire.ConfigureAnswer
 	err := a.step(ctx, api.OrderConfigure.Name(), s.Lease, func(fleetID string) (err error) {
-		answer.Digest, err = a.configure(ctx, fleetID, &s.Body)
+		answer, err = a.configure(ctx, fleetID, &s.Body)
 		return err
 	})
 	return answer, err
 }
 
-func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.ConfigureBody) (digest string, err error) {
+func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.ConfigureBody) (wire.ConfigureAnswer, error) {
 	// A certificate without a key is for a key that this machine has created, and that the helper never saw.
 	if body.Certificate != "" && body.Key == "" {
 		body.Key = a.store.keyFor(body.Certificate)
 	}
 	files, err := plan(body) // validates body, and turns it into files without writing them
 	if err != nil {
-		return "", err
+		return wire.ConfigureAnswer{}, err
 	}
 
 	next := newManifest(fleetID, files)
+	changes := a.changes(next, files)
+	answer := wire.ConfigureAnswer{Digest: next.Digest, Same: isSame(changes)}
 	if body.DryRun {
-		return next.Digest, nil
+		answer.Changes = shorten(changes)
+		return answer, nil
 	}
+
 	if err := a.install(ctx, next, files); err != nil {
-		return "", fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
+		return wire.ConfigureAnswer{},
+			fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
 	}
 	a.cfg.Logger.Info(fmt.Sprintf("Configuration %.8s applied", next.Digest),
 		"event", "configured", "digest", next.Digest)
-	return next.Digest, nil
+	return answer, nil
 }
 
 // install writes a configuration. The caller holds a.disk.

@@ -32,7 +32,9 @@ const (
 const (
 	secretMode fs.FileMode = 0o600
 	publicMode fs.FileMode = 0o644
-	keyFile                = "ssl/private.pem" // the private key for the helper's certificate; see tlsFiles
+
+	settingsFile = "configuration.json"
+	keyFile      = "ssl/private.pem" // the private key for the helper's certificate; see tlsFiles
 )
 
 // file is one file of a configuration.
@@ -76,7 +78,7 @@ func settingFiles(body *wire.ConfigureBody) ([]file, error) {
 	if err := encoder.Encode(body.Configuration); err != nil {
 		return nil, err
 	}
-	return []file{{path: "configuration.json", mode: secretMode, text: settings.String()}}, nil
+	return []file{{path: settingsFile, mode: secretMode, text: settings.String()}}, nil
 }
 
 // claimFiles returns the file for "server_claims", an optional JSON object. The machine stores the object unchanged.

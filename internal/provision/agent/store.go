@@ -219,20 +219,28 @@ func (s store) verify(dir string) (manifest, error) {
 	if err := json.Unmarshal(text, &stored); err != nil || stored.Digest != stored.digest() {
 		return manifest{}, errors.New(manifestFile + " is invalid")
 	}
+	if _, err := s.load(dir, stored); err != nil {
+		return manifest{}, err
+	}
+	return stored, nil
+}
 
-	for _, entry := range stored.Files {
+// load returns the files that a manifest lists, or an error if one of them differs from it.
+func (s store) load(dir string, m manifest) (files []file, _ error) {
+	for _, entry := range m.Files {
 		allowed, _ := parseMode(entry.Mode)
 		data, mode, err := s.read(dir + "/" + entry.Path)
 		switch {
 		case err != nil:
-			return manifest{}, fmt.Errorf("%.128q is missing or unreadable", entry.Path)
+			return nil, fmt.Errorf("%.128q is missing or unreadable", entry.Path)
 		case hash(data) != entry.SHA256:
-			return manifest{}, fmt.Errorf("%.128q was changed", entry.Path)
+			return nil, fmt.Errorf("%.128q was changed", entry.Path)
 		case hasModes && mode&^allowed != 0: // A stricter mode is fine.
-			return manifest{}, fmt.Errorf("%.128q has the mode %04o, not %04o", entry.Path, mode, allowed)
+			return nil, fmt.Errorf("%.128q has the mode %04o, not %04o", entry.Path, mode, allowed)
 		}
+		files = append(files, file{path: entry.Path, mode: allowed, text: string(data)})
 	}
-	return stored, nil
+	return files, nil
 }
 
 // read returns a regular file and its permissions. It follows no link out of the folder.
