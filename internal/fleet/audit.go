@@ -66,6 +66,10 @@ const (
 	ActionQueueResume      = "queue-resume"
 	ActionQueueReprovision = "queue-reprovision"
 
+	ActionHelper         = "helper" // a voter's helper has become the fleet's
+	ActionHelperEnded    = "helper-ended"
+	ActionHelperAccepted = "helper-accepted"
+
 	ActionApplyFailed  = "apply-failed"
 	ActionRepair       = "repair"
 	ActionRepairFailed = "repair-failed"

@@ -30,8 +30,9 @@ func (b Brakes) For(v *View, m *Member, now int64) *Member {
 	if len(b) == 0 || !m.Deployment.AtRest() {
 		return nil
 	}
+	endsSoon := v.CertificateInUse(m).EndsSoon(now) || m.Provision.OtherCertificate.EndsSoon(now)
 	// With an expired certificate in its stored answer, m could apply no change either.
-	if v.CertificateInUse(m).EndsSoon(now) || m.Provision.Certificate.HasExpired(now) {
+	if endsSoon || m.Provision.Certificate.HasExpired(now) {
 		return nil
 	}
 	return b[m.Group()]
@@ -40,7 +41,7 @@ func (b Brakes) For(v *View, m *Member, now int64) *Member {
 // ShouldRenew reports whether the helper should renew m's certificate now. The helper waits for a brake like apply.
 // Otherwise m could store a bad answer, and apply it after somebody has fixed the helper.
 func (b Brakes) ShouldRenew(v *View, m *Member, now int64) bool {
-	return v.CertificateToRenew(m).IsDue(now) && b.For(v, m, now) == nil
+	return v.NextRenewal(m).IsDue(now) && b.For(v, m, now) == nil
 }
 
 // failsWithoutChange reports whether a bundle that once worked on the machine has failed there with nothing new, or in

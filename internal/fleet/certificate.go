@@ -30,13 +30,13 @@ func (c Certificate) IsOverdue(now int64) bool {
 	return c.IsDue(now - min((c.Expires-c.Renews)/4, day))
 }
 
-// leastRenewalTime is how many seconds a renewal needs, because the leader looks for work only every 10 to 15 seconds.
-const leastRenewalTime = 30
+// LeastRenewalTime is how many seconds a renewal needs, because the leader looks for work only every 10 to 15 seconds.
+const LeastRenewalTime = 30
 
 // EndsSoon reports whether the renewal can no longer wait for other machines.
 // That is so from the last quarter of the time between Renews and Expires.
 func (c Certificate) EndsSoon(now int64) bool {
-	return c.HasExpired(now + max((c.Expires-c.Renews)/4, leastRenewalTime))
+	return c.HasExpired(now + max((c.Expires-c.Renews)/4, LeastRenewalTime))
 }
 
 // LimitWait shortens the wait for a retry to half of the time that the certificate had left at the failure.
@@ -46,7 +46,7 @@ func (c Certificate) LimitWait(wait time.Duration, failedAt int64) time.Duration
 	if left <= 0 {
 		return wait
 	}
-	seconds := min(int64(wait.Seconds()), max(left/2, leastRenewalTime))
+	seconds := min(int64(wait.Seconds()), max(left/2, LeastRenewalTime))
 	return time.Duration(seconds) * time.Second
 }
 
@@ -110,6 +110,17 @@ func (v *View) CertificateToRenew(m *Member) Certificate {
 	}
 	inUse.Renews = deployment.Ended + int64(wait.Seconds())
 	return firstDue(inUse, stored)
+}
+
+// NextRenewal is CertificateToRenew, but also counts the further certificates in m's answer.
+func (v *View) NextRenewal(m *Member) Certificate {
+	return firstDue(v.CertificateToRenew(m), m.Provision.OtherCertificate)
+}
+
+// FirstExpiry returns when the first of m's certificates expires, in Unix seconds. It is 0 if m has none.
+func (v *View) FirstExpiry(m *Member) int64 {
+	main := earliestDates(v.CertificateInUse(m), m.Provision.Certificate)
+	return earliestDates(main, m.Provision.OtherCertificate).Expires
 }
 
 // HasRiskedQuorum reports whether m is a voter whose latest attempt has cut it off the network.

@@ -53,11 +53,17 @@ func (c Command) WithLogin(login string) Command {
 }
 
 // since returns the oldest format that can express c. A new kind or field must raise the result.
-// So far, only a setting can need a later format than 1.
 func (c Command) since() int {
-	if set, ok := c.Payload.(Set); ok {
-		if setting := lookupSetting(set.Name); setting != nil {
+	switch payload := c.Payload.(type) {
+	case Set:
+		if setting := lookupSetting(payload.Name); setting != nil {
 			return setting.Since
+		}
+	case SetHelper, MissApply:
+		return helperFormat
+	case SetProvision:
+		if payload.Provision.Answer != (Answer{}) || payload.Provision.OtherCertificate != (Certificate{}) {
+			return helperFormat
 		}
 	}
 	return 1

@@ -128,6 +128,23 @@ func (m *Member) privateFields() []field {
 		{111, &m.Deployment.UnhealthyBeforeRerun},
 		{112, &m.Deployment.Started},
 		{113, &m.ForgottenCertificate},
+		{120, &m.Provision.OtherCertificate.Expires},
+		{121, &m.Provision.OtherCertificate.Renews},
+		{130, &m.Provision.Answer.Number},
+		{131, &m.Provision.Answer.Voter},
+		{132, &m.Provision.Answer.Version},
+		{133, &m.Provision.Answer.Name},
+		{134, &m.Provision.Answer.Changed},
+		{135, &m.Provision.Answer.Asked},
+		{136, &m.Provision.Answer.Rescued},
+		{137, &m.Provision.Answer.Expired},
+		{140, &m.Origin.Voter},
+		{141, &m.Origin.Version},
+		{142, &m.Origin.Name},
+		{143, &m.Origin.StandIn},
+		{144, &m.Origin.Rescued},
+		{145, &m.Origin.Expired},
+		{146, &m.Origin.Missed},
 	}
 }
 

@@ -6,9 +6,9 @@ package fleet
 // with a newer format of commands and snapshots, one more setting, and one more detail about each machine.
 
 // Format is higher with the build tag formatnext, so that tests can upgrade between two builds that really differ.
-const Format = 2
+const Format = 3
 
-var testSettings = []SettingInfo{{Name: "format.next", Default: "false", Since: 2}} // has no effect
+var testSettings = []SettingInfo{{Name: "format.next", Default: "false", Since: Format}} // has no effect
 
 // TestDetails gives a machine's record one more field.
 type TestDetails struct{ Location string }

@@ -51,8 +51,10 @@ var kinds = []kind{
 	{"set", Set{}, toAll},
 	{"merge-into", MergeInto{}, toAll},
 	{"append-signer-list", AppendSignerList{}, toAll},
+	{"set-helper", SetHelper{}, toAll},
 
 	{"set-provision", SetProvision{}, toVoters}, // and to the member that it is about
+	{"miss-apply", MissApply{}, toVoters},
 	{"audit", Audit{}, toVoters},
 	{"audit-many", AuditMany{}, toVoters},
 	{"pre-approve", PreApprove{}, toVoters},

@@ -77,6 +77,7 @@ func (m *Member) check() *refusal {
 		checkText("version", m.Version, MaxVersion),
 		checkText("approving key", m.ApprovedBy, maxDigest),
 		checkText("list of lost removals", m.LostRemovals, MaxLostRemovals*maxDigest),
+		m.Origin.check(),
 		checkLabels(m.Labels),
 		checkEndpoints(m.Endpoints),
 	)

@@ -57,6 +57,8 @@ type Member struct {
 	// ForgottenCertificate is set if the machine has announced a certificate whose record a recovery has lost.
 	// The helper's next answer clears it. It is reliable only on voters.
 	ForgottenCertificate bool
+	// Origin says whose values the machine has. It is reliable only on voters.
+	Origin ValuesOrigin
 
 	Unknown UnknownFields
 }
@@ -119,6 +121,9 @@ func (r *record) encodePrivate() string {
 	}
 	return r.private
 }
+
+// hasNoPrivateFields is a quick test for a learner's record of another machine. It may be false for such a record.
+func (r *record) hasNoPrivateFields() bool { return r.private == "" && r.decoded.Load() == nil }
 
 // alias maps a member's key or name to its id.
 // Keys and names rarely change, so most changes touch only the index by id.

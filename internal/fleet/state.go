@@ -3,16 +3,16 @@
 // State.Apply is deterministic: the same commands give the same bytes on every machine.
 // Each command adds 1 to the state's revision, and publishes a new immutable View.
 //
-// Learners hold only the shared part: the members, revoked keys, settings, signer list and epoch (the number of
-// recoveries). Learners must reach the same result as voters, so a change to the shared part must never depend on
-// anything else.
+// Learners hold only the shared part: the members, revoked keys, settings, signer list, helper and epoch (the
+// number of recoveries). Learners must reach the same result as voters, so a change to the shared part must never
+// depend on anything else.
 //
 // The package uses these words:
 //
 //   - A revision is the number of a command. A format is a version of the commands and their rules.
 //   - A group is the machines that are alike; see Member.Group.
 //   - A limited key is a signing key that may sign only for some machines.
-//   - The helper is an optional program on the leader, which returns one machine's settings.
+//   - The helper is an optional program on a voter, which returns one machine's settings.
 package fleet
 
 import "cmp"

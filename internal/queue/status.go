@@ -82,11 +82,12 @@ func IsRetrying(record fleet.Provision) bool { return record.Attempts > 0 && !Wa
 // deferralGrace is how long the helper may leave a machine without an answer before the status warns.
 const deferralGrace = 5 * time.Minute
 
-// IsDeferredTooLong reports whether the helper keeps deferring a machine that has no answer for its present labels.
-// Some helpers report every error as a deferral. now is in Unix seconds.
+// IsDeferredTooLong reports whether the helper keeps deferring a machine that has no answer for its present labels,
+// or for an apply command. Some helpers report every error as a deferral. now is in Unix seconds.
 func IsDeferredTooLong(m *fleet.Member, now int64) bool {
 	record := m.Provision
-	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision
+	wasAsked := record.Asked && m.Deployment.Upgrade == "" // An upgrade may wait for the night.
+	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision || wasAsked
 	return lacksAnswer && StateOf(record) == StateDeferred && now-record.FirstSeen >= int64(deferralGrace.Seconds())
 }
 

@@ -1,0 +1,146 @@
+package fleet
+
+import "cmp"
+
+// This file says where a machine's values are from, and when they are outdated.
+// A stand-in is a voter whose copy of the helper answers in place of the fleet's helper.
+
+// Answer describes the last answer that a machine has stored. It is zero if the fleet recorded no helper at that time.
+type Answer struct {
+	Number  uint64 `json:"number"`  // counts the machine's answers
+	Voter   string `json:"voter"`   // the id of the voter whose helper has answered
+	Version string `json:"version"` // of that helper; see Helper
+	Name    string `json:"name"`    // the machine's name in the helper's input
+
+	Changed bool `json:"changed,omitempty"` // it has first or other values, and not only a renewed certificate
+	Asked   bool `json:"asked,omitempty"`   // by "pacectl apply"
+	Rescued bool `json:"rescued,omitempty"` // it is a stand-in's late renewal, for which another helper has failed
+	Expired bool `json:"expired,omitempty"` // it repeats a further certificate that has expired on the machine
+}
+
+func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }
+
+func (a Answer) check() *refusal {
+	return cmp.Or(a.helper().check(), checkText("name", a.Name, MaxName))
+}
+
+// ValuesOrigin says whose values a machine counts as having. It is zero until the machine has values from a recorded helper.
+// It differs from the last Answer if a stand-in has changed nothing, or an operator has accepted the values since.
+type ValuesOrigin struct {
+	Voter   string // as in Helper
+	Version string
+	Name    string // the machine's name that the values are for
+
+	// StandIn is the id of a stand-in that has given the machine first or other values. Either copy may be the old one,
+	// so the status warns until somebody chooses a voter.
+	StandIn string
+
+	Rescued bool // as in Answer
+	Expired bool // as in Answer
+	Missed  bool // "pacectl apply" has skipped the machine, because it was held
+}
+
+func (o *ValuesOrigin) helper() Helper { return Helper{Voter: o.Voter, Version: o.Version} }
+
+func (o *ValuesOrigin) setHelper(h Helper) {
+	o.Voter = h.Voter
+	o.Version = h.Version
+}
+
+func (o *ValuesOrigin) check() *refusal {
+	return cmp.Or(o.helper().check(), checkText("name", o.Name, MaxName), checkText("stand-in", o.StandIn, maxDigest))
+}
+
+// accept makes m's values count as current values of h.
+func (o *ValuesOrigin) accept(m *Member, h Helper) {
+	*o = ValuesOrigin{Voter: h.Voter, Version: h.Version, Name: m.Name, StandIn: o.StandIn}
+}
+
+// firstOrigin returns the origin of values that are older than the fleet's record. They count as those of the first
+// recorded helper, so that an upgrade of pace-node runs no helper, and causes no warning.
+func firstOrigin(m *Member, h Helper) (origin ValuesOrigin) {
+	if h.Voter != "" && m.Provision.ConfigDigest != "" {
+		origin.accept(m, h)
+	}
+	return origin
+}
+
+// noteOrigin updates m.Origin after a change of m.Provision. before is m's previous answer.
+func (tx *transaction) noteOrigin(m *Member, before Answer) {
+	origin := &m.Origin
+	answer := m.Provision.Answer
+	recorded := tx.Helper()
+	if origin.Voter == "" {
+		*origin = firstOrigin(m, recorded)
+	}
+	if answer.Number == before.Number {
+		return
+	}
+
+	switch {
+	case answer.Changed && answer.Voter != recorded.Voter:
+		origin.setHelper(answer.helper())
+		origin.StandIn = answer.Voter
+	case answer.Changed || answer.Voter == tx.HelperVoterFor(m):
+		origin.setHelper(answer.helper())
+	case answer.Asked && origin.StandIn == "": // A mere renewal must not hide an edit that the stand-in lacks.
+		origin.setHelper(recorded)
+	}
+	origin.Name = answer.Name
+	origin.Rescued = answer.Rescued
+	origin.Expired = answer.Expired
+	origin.Missed = false
+}
+
+// HelperVoterFor returns the id of the voter whose helper should answer for m, or "" if the fleet records none.
+// While two copies are in doubt, that is the one which has last changed m's values, so that they do not change back.
+func (v *View) HelperVoterFor(m *Member) string {
+	if m.Origin.StandIn != "" {
+		return m.Origin.Voter
+	}
+	return v.Helper().Voter
+}
+
+// ValuesFrom names the voter whose helper has given m its last answer. It returns "" if that is unknown.
+func (v *View) ValuesFrom(m *Member) string {
+	if voter := cmp.Or(m.Provision.Answer.Voter, m.Origin.Voter); voter != "" {
+		return v.NameOf(voter)
+	}
+	return ""
+}
+
+// WhyOutdated returns why m's values may be old, or "". "pacectl apply" ends each of these reasons.
+// A stand-in's values are not outdated for that reason alone; see ValuesOrigin.StandIn.
+func (v *View) WhyOutdated(m *Member, now int64) string {
+	origin := &m.Origin
+	switch recorded := v.Helper(); {
+	case recorded.Voter == "" || origin.Voter == "" || m.Provision.Exempt:
+		return ""
+	case origin.Expired || m.Provision.OtherCertificate.HasExpired(now):
+		return "a certificate among its files has expired"
+	case origin.Rescued:
+		return "the helper has failed for it, so another voter's helper has renewed its certificate"
+	case origin.Voter != recorded.Voter && origin.StandIn == "":
+		return "its values are from another helper than the fleet's"
+	case origin.Voter == recorded.Voter && origin.Version != recorded.Version:
+		return "the helper has changed since it gave these values"
+	case origin.Name != m.Name:
+		return "its values are for its former name"
+	case origin.Missed:
+		return "it was held, and has missed the new values of an apply command"
+	}
+	return ""
+}
+
+// MissApply records that "pacectl apply" has skipped a held machine. The helper's data may have changed.
+type MissApply struct {
+	ID string `json:"id"`
+}
+
+func (c MissApply) apply(tx *transaction) *refusal { return tx.editMember(c.ID, c.edit) }
+
+func (MissApply) edit(tx *transaction, m *Member) *refusal {
+	m.Origin.Missed = true
+	tx.result.Changed |= ChangedProgress
+	return nil
+}
