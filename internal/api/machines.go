@@ -95,7 +95,7 @@ func (q *MachineQuery) selects(m *MemberStatus, leader *Machine) bool {
 		return !q.OnlyNames() // A query without names and without filters selects all machines.
 	}
 
-	// m.Configuration is a single state, such as "unhealthy", although m may also be deferred, held or drifted.
+	// m.Configuration is a single state, such as "unhealthy", although m may also be deferred, held or outdated.
 	// Add those states, so that their filters find m too.
 	states := []string{m.Status.String(), string(m.Role), m.Configuration.String()}
 	if m.Deferral != "" {
@@ -103,6 +103,9 @@ func (q *MachineQuery) selects(m *MemberStatus, leader *Machine) bool {
 	}
 	if m.Hold != nil {
 		states = append(states, planner.Held.String())
+	}
+	if m.ValuesOutdated != "" {
+		states = append(states, planner.Outdated.String())
 	}
 	if m.Drift != "" {
 		states = append(states, selector.DriftedWord)

@@ -41,6 +41,9 @@ const (
 	// The signer list has the signing keys that the whole fleet trusts. The machine first waits until its copy of the
 	// list is as new as the sender's. If the machine cannot accept that copy, it continues with the keys that it has.
 	afterSigners
+	// largeAnswer sends the order with wire.MethodLargeOrder. Other orders keep a small limit, because the leader
+	// sends them to thousands of machines that it does not trust.
+	largeAnswer
 )
 
 // declaredOrders holds every order by name.
@@ -116,7 +119,11 @@ func (o *order) send(ctx context.Context, link Link, id string, in, out any) err
 		payload = JoinPayload(payload, *carrier.attachment())
 	}
 
-	answer, err := link.Call(ctx, id, wire.MethodOrder, payload)
+	method := wire.MethodOrder
+	if o.rules&largeAnswer != 0 {
+		method = wire.MethodLargeOrder
+	}
+	answer, err := link.Call(ctx, id, method, payload)
 	if err != nil {
 		return err
 	}

@@ -23,8 +23,10 @@ import (
 //   - forRepair: like fromLeader, but a voter that is cut off from the leader accepts the order from any voter.
 //     An operator can then still run a command there, to fix that voter.
 //   - afterSigners: the receiver first catches up with the signer list, the signing keys that the fleet trusts.
+//   - largeAnswer: the answer may exceed the usual limit.
 type OrderHandlers struct {
 	ProvisionOrders
+	HelperOrders
 	RolloutOrders
 	SignerOrders
 	RunOrders
@@ -61,6 +63,53 @@ type ProvisionOrders interface {
 type Step[Body any] struct {
 	Lease string `json:"lease"` // from wire.QueryAnswer
 	Body  Body   `json:"body"`
+}
+
+// Orders for a voter that has a helper.
+var (
+	OrderHelper        = declareOrder("helper", fromLeader|largeAnswer, OrderHandlers.RunHelper)
+	OrderHelperVersion = declareOrder("helper-version", fromLeader, OrderHandlers.ReadHelperVersion)
+)
+
+// HelperOrders is implemented in provision.
+type HelperOrders interface {
+	// RunHelper runs the voter's own helper for one machine. A failure of that helper is an answer, and no error.
+	RunHelper(context.Context, HelperRequest) (HelperReply, error)
+	// ReadHelperVersion reads the voter's helper again, and runs nothing.
+	ReadHelperVersion(context.Context, None) (HelperVersion, error)
+}
+
+// HelperRequest has those parts of the helper's input that only the leader has.
+// The voter takes the machine's name and labels from its own copy of the fleet's state.
+type HelperRequest struct {
+	ID string `json:"id"`
+	// Revision is that of the leader's state. The voter waits for it, unless its record of the machine has the same
+	// Name and Relabeled already.
+	Revision  uint64 `json:"revision"`
+	Name      string `json:"name"`
+	Relabeled uint64 `json:"relabeled,omitempty"`
+
+	Attempts  int             `json:"attempts,omitempty"` // these three are as in fleet.Provision
+	FirstSeen int64           `json:"first_seen,omitempty"`
+	LastError string          `json:"last_error,omitempty"`
+	BootID    string          `json:"boot_id"`
+	Inventory json.RawMessage `json:"inventory"`
+	CSR       wire.CSRAnswer  `json:"csr"`
+}
+
+// HelperVersion is the version of a voter's helper; see fleet.Helper.
+type HelperVersion struct {
+	Version string `json:"version"`
+}
+
+// HelperReply has the helper's answer, or its failure.
+type HelperReply struct {
+	HelperVersion
+	Program bool            `json:"program,omitempty"` // a program has run, so this is no default answer
+	Answer  json.RawMessage `json:"answer,omitempty"`
+	Error   string          `json:"error,omitempty"`
+	Reason  string          `json:"reason,omitempty"` // the label of the metric, if the program has failed
+	Stderr  string          `json:"stderr,omitempty"`
 }
 
 // OrderSSH makes a machine connect its sshd to the sender, for one login.

@@ -6,17 +6,26 @@ import (
 	"pace-node/internal/cli/ui"
 )
 
-// tryHelper runs "apply --dry-run". It shows what the leader's helper answers for m, and does not store that.
-func tryHelper(s *session.Session, f *session.Fleet, m member) error {
-	run, err := session.Call(s, api.TryHelper, api.MachineRef{ID: m.ID})
+// tryHelper runs "apply --dry-run". It shows what the helper answers for m, and does not store that.
+// on names the voter whose copy to test, or is empty.
+func tryHelper(s *session.Session, f *session.Fleet, m member, on string) error {
+	trial := api.HelperTrial{ID: m.ID}
+	if on != "" {
+		voter, err := s.Find(on)
+		if err != nil {
+			return err
+		}
+		trial.Voter = voter.ID
+	}
+
+	run, err := session.Call(s, api.TryHelper, trial)
 	if err != nil {
 		return err
 	}
 	return s.UI.Print(run, func(t *ui.Text) {
-		t.Line("The helper answered in %d ms on the leader, %s. Its answer was not stored.", run.TookMS, run.Leader)
-		if f.View.VotersTotal > 1 {
-			t.Line("The helpers of the other voters were not tested. To test one, first run: %s",
-				s.Hint("pacectl promote VOTER --leader"))
+		t.Line("The helper on %s answered in %d ms. Its answer was not stored.", run.Leader, run.TookMS)
+		if on == "" && f.Helper != nil && len(f.Helper.Copies) > 1 {
+			t.Line("To test another voter's copy, add --on=VOTER.")
 		}
 		printAnswerChanges(t, run, f.Name(m))
 		t.Line("\nInput   %s\nOutput  %s", string(run.Input), string(run.Output))

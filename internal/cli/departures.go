@@ -67,6 +67,7 @@ func remindAfterRemoval(s *session.Session, f *session.Fleet, removed []member) 
 	noteAll(s, api.WaysBackIn(s.Ctx, s.Send, f.FleetID))
 	remindOfSecrets(s, removed)
 	remindOfCertificates(s, removed)
+	noteLostHelper(s, f, removed)
 }
 
 // remindOfSecrets names the secrets that removed machines still have on their disks. A voter stores every secret.

@@ -69,6 +69,9 @@ var logSentences = map[string]string{
 	fleet.ActionQueuePause:          "The rollout was paused",
 	fleet.ActionQueueResume:         "The rollout was resumed",
 	fleet.ActionQueueReprovision:    "{name} {was} told to apply the configuration again",
+	fleet.ActionHelper:              "The fleet now uses the helper on {name}",
+	fleet.ActionHelperEnded:         "The fleet now uses no helper",
+	fleet.ActionHelperAccepted:      "The machines' values were accepted as those of the helper on {name}",
 }
 
 func logCmd(s *session.Session) *cobra.Command {

@@ -33,15 +33,15 @@ func (n *Node) serveOwnOrder(ctx context.Context, payload []byte) ([]byte, error
 // Beyond this file, those packages reach only what their Config gives them.
 type fleetAdapter struct {
 	manager   *membership.Manager
-	helper    *provision.CheckedHelper
+	helpers   *provision.Helpers
 	orderSelf func(ctx context.Context, payload []byte) ([]byte, error)
 }
 
 func (a fleetAdapter) ID() string       { return a.manager.Env.ID }
 func (a fleetAdapter) Name() string     { return a.manager.Status().Name }
 func (a fleetAdapter) LeaderID() string { return a.manager.Status().Leader.ID }
-func (a fleetAdapter) UsesHelper() bool { return a.helper.Configured() }
-func (a fleetAdapter) HasHelper() bool  { return a.helper.Usable() }
+func (a fleetAdapter) UsesHelper() bool { return a.helpers.Expected() }
+func (a fleetAdapter) HasHelper() bool  { return a.helpers.Usable() }
 
 func (a fleetAdapter) View() *fleet.View             { return a.manager.View() }
 func (a fleetAdapter) Describe() api.View            { return a.manager.Describe() }

@@ -215,8 +215,8 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 		return ObstaclePause, "the rollout is paused"
 	case provision.Exempt:
 		return ObstacleExempt, "it takes no work from the fleet"
-	case lacksAnswer && !p.observed.Helper:
-		return ObstacleNoHelper, "the leader has no helper"
+	case lacksAnswer && !p.observed.HelperUsable:
+		return ObstacleNoHelper, "no voter can run the helper"
 	case lacksAnswer && queue.StateOf(*provision) == queue.StateDeferred:
 		return ObstacleDeferral, queue.Explain(*provision)
 	case (lacksAnswer || deployment.State.Failed()) && queue.IsRetrying(*provision):

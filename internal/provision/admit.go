@@ -26,7 +26,7 @@ func (l *leader) discover() {
 		if !paused {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
-		} else if l.HasHelper() { // Without a helper, the queue counts as paused too. That is normal, so do not log it.
+		} else if l.helpers.Usable() { // Without a helper, the queue counts as paused too. That is normal, so do not log it.
 			l.log.Info("paused", "Skipping discovery, because provisioning is paused", "event", "discovery-skipped")
 		}
 		if !l.wakeRound.Wait(l.termCtx, next) {
@@ -85,7 +85,7 @@ func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 	// This is the revision of the latest change, such as a new label, that needs a new answer from the helper.
 	request.HelperRevision = member.HelperRevision()
 	request.BootID = status.BootID
-	isDue := l.node.View().CertificateToRenew(&member).IsDue(time.Now().Unix())
+	isDue := l.node.View().NextRenewal(&member).IsDue(time.Now().Unix())
 	if isDue && request.Source == queue.SourceDiscovery { // The round has found it before leader.renew did.
 		request.Source = queue.SourceRenewal
 	}

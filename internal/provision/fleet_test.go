@@ -59,7 +59,7 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 		o.HelperTimeout = 10 * time.Second
 		f.Service = New(Config{
 			Node: f, Agent: f, Options: o, Board: conditions.NewBoard(log), Metrics: metrics.New(nil, log), Logger: log,
-			Announce: func() {}, Failpoint: func(string) {}, Helper: NewCheckedHelper(must(helper.New(o))),
+			Announce: func() {}, Failpoint: func(string) {}, Helpers: NewHelpers(f, must(helper.New(o)), nil),
 		})
 		f.cfg.Metrics.SetSource(f.Measure)
 		member := fleet.NewMember{ID: "leader", Key: keyOf("leader")}

@@ -1,11 +1,13 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/queue"
 )
 
@@ -16,14 +18,8 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 		return api.Done{}, err
 	}
 
-	if s.UsesHelper() && !s.HasHelper() { // The operator may have fixed the helper since its last check.
-		s.helper.refresh()
-		s.Changed()
-	}
-	s.healthMu.Lock()
-	problem := s.voterProblem(s.node.View())
-	s.healthMu.Unlock()
-
+	l.recheckHelper(ctx)
+	askedAt := time.Now().Unix()
 	text, err := l.reapply(ctx, member, r)
 	if err != nil {
 		return api.Done{}, err
@@ -31,13 +27,31 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 	s.audit(ctx, from, fleet.ActionQueueReprovision, r.ID)
 
 	done := api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}
-	if problem != nil { // The bundle runs anyway, because it may be what installs the helper.
-		done.Text += " It keeps its old values, because the leader has no working helper."
-		done.Incomplete = "no machine gets new values, because the leader cannot provision: " + problem.Error()
-	} else if s.HasHelper() && len(s.node.View().Voters()) > 1 { // The helper's data may differ between voters.
-		done.HelperVoter = l.name(s.node.ID())
+	view := s.node.View()
+	why := s.whyNoAnswer(view)
+	if why != "" && (s.helpers.Expected() || s.ownProblem(view) != nil) {
+		// The bundle runs anyway, because it may be what installs the helper.
+		done.Text += " It keeps its old values, because no helper can answer."
+		done.Incomplete = "no machine gets new values, because " + why
+	} else if why == "" {
+		done.HelperVoter = l.name(cmp.Or(view.HelperVoterFor(&member), s.node.ID()))
+	}
+	if view.Helper().Voter != "" {
+		done.AskedAt = askedAt
 	}
 	return done, nil
+}
+
+// recheckHelper reads the helper again if none can answer, because the operator may just have fixed it.
+func (l *leader) recheckHelper(ctx context.Context) {
+	if l.helpers.Usable() || !l.helpers.Expected() {
+		return
+	}
+	voter := cmp.Or(l.node.View().Helper().Voter, l.node.ID())
+	if current, err := l.readHelper(ctx, voter); err == nil && voter != l.node.ID() {
+		l.helpers.noteAnnouncement(voter, wire.Announce{Provisions: true, HelperVersion: current.Version})
+		l.Changed()
+	}
 }
 
 // audit writes an action that has already happened to the fleet's audit log.
@@ -53,6 +67,9 @@ func (s *Service) audit(ctx context.Context, from api.Sender, what, id string) {
 // It returns a sentence for the operator.
 func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyRequest) (string, error) {
 	if m.Deployment.Hold.On {
+		if err := l.noteMissed(ctx, &m); err != nil {
+			return "", err
+		}
 		return "", api.Refuse(l.name(m.ID)+" is held", "To release it, run: pacectl release "+l.name(m.ID))
 	}
 
@@ -63,12 +80,12 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyR
 	}
 	push := rollout.NewestFor(&m)
 	hasBundle := push != nil && push.RunsOn(&m)
-	if l.HasHelper() && !hasBundle {
+	if l.helpers.Usable() && !hasBundle {
 		return l.reprovision(m.ID)
 	}
 
 	// Run the helper if there is one, and the bundle. If the machine has neither, Rollout.Reapply refuses and says why.
-	if l.HasHelper() {
+	if l.helpers.Usable() {
 		if _, err := l.reprovision(m.ID); err != nil {
 			return "", err
 		}
@@ -83,12 +100,22 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyR
 	return text, nil
 }
 
+// noteMissed makes a held machine outdated, because the apply command that skips it may be for changed data.
+func (l *leader) noteMissed(ctx context.Context, m *fleet.Member) error {
+	if m.Origin.Voter == "" || m.Origin.Missed || l.node.View().Helper().Voter == "" {
+		return nil
+	}
+	return l.node.Propose(ctx, fleet.Command{Payload: fleet.MissApply{ID: m.ID}})
+}
+
 // reprovision queues a machine for the helper, even if the machine is already configured.
 // It commits the machine's queue record to the fleet's state, so that the next leader honors the request too.
 func (l *leader) reprovision(id string) (string, error) {
-	switch {
-	case !l.HasHelper():
-		return "", api.Refuse("there is nothing to apply: the fleet has no bundle, and its leader no working helper",
+	switch why := l.whyNoAnswer(l.node.View()); {
+	case why != "" && l.helpers.Expected():
+		return "", api.Refuse(l.name(id)+" was not queued, because "+why, l.helperAdvice())
+	case why != "":
+		return "", api.Refuse("there is nothing to apply: the fleet has no bundle, and no helper",
 			"To push a bundle, run: pacectl push FOLDER. "+l.helperAdvice())
 	case l.paused():
 		return "", api.Refuse(l.name(id)+" was not queued, because the rollout is paused",

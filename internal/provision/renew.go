@@ -20,13 +20,9 @@ const renewalPeriod = 10 * time.Second
 // renew queues the renewals until this node stops leading.
 func (l *leader) renew() {
 	for {
-		found := l.queueRenewals()
-		l.hasCertificates.Store(found)
+		l.hasCertificates.Store(l.queueRenewals())
 		l.updateHealth()
 
-		if !found && !l.UsesHelper() { // No certificate can appear in this term.
-			return
-		}
 		if !async.Sleep(l.termCtx, renewalPeriod) {
 			return
 		}
@@ -54,7 +50,7 @@ func (l *leader) queueRenewals() (found bool) {
 // shouldRenew reports whether m's certificate is due, and no brake delays its renewal. The caller holds l.mu.
 func (l *leader) shouldRenew(view *fleet.View, m *fleet.Member) bool {
 	now := time.Now().Unix()
-	if !view.CertificateToRenew(m).IsDue(now) {
+	if !view.NextRenewal(m).IsDue(now) {
 		return false
 	}
 
@@ -68,7 +64,7 @@ func (l *leader) shouldRenew(view *fleet.View, m *fleet.Member) bool {
 func (l *leader) queueRenewal(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.checkAndRecordPause() {
+	if l.running[id] == nil && !l.checkAndRecordPause() { // The state lacks a running job's result.
 		l.add(queue.Request{ID: id, Source: queue.SourceRenewal})
 	}
 }

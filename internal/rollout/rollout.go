@@ -57,10 +57,10 @@ type Node interface {
 	StaleEpoch() map[string]bool
 	// Clones returns the ids of the members whose key several running machines use.
 	Clones() map[string]bool
-	// UsesHelper reports whether this node was given --provision-helper or --provision-default.
+	// UsesHelper reports whether machines should have values from a helper, or from --provision-default.
 	// It is also true if that helper or default answer cannot be used.
 	UsesHelper() bool
-	// HasHelper reports whether that helper or default answer can be used.
+	// HasHelper reports whether some voter can give those values now.
 	HasHelper() bool
 	// DiskFailed makes another voter the leader, and returns a redirect to it.
 	// If no voter takes over, it returns a refusal with cause and hint.

@@ -102,11 +102,36 @@ func (s *Service) helperEffects(m *fleet.Member, question planner.Question) (kin
 	if m.Provision.CertificateRemoved {
 		kinds = append(kinds, api.CertificateRemoved)
 	}
-	hasValues := m.Provision.ConfigDigest != "" && !m.Provision.Exempt
-	if hasValues && !s.node.UsesHelper() { // as after a restore, because no backup has the helper
+	if m.Provision.HasValues() && !s.node.UsesHelper() {
 		kinds = append(kinds, api.ValuesKept)
 	}
 	return kinds
+}
+
+// countAnswers says whose helper has answered an apply command, sorted by the voters' names.
+func countAnswers(v *fleet.View, question planner.Question) (counts []api.AnswerCount) {
+	if question.AskedAt == 0 {
+		return nil
+	}
+	byVoter := map[string]api.AnswerCount{}
+	for m := range v.ReadMembers() {
+		if !question.WasAnswered(m) || !question.MayConcern(m.ID) {
+			continue
+		}
+		count := byVoter[m.Provision.Answer.Voter]
+		count.Machines++
+		if m.Provision.Answer.Changed {
+			count.Changed++
+		}
+		byVoter[m.Provision.Answer.Voter] = count
+	}
+
+	for id, count := range byVoter {
+		count.Voter = v.NameOf(id)
+		counts = append(counts, count)
+	}
+	slices.SortFunc(counts, func(a, b api.AnswerCount) int { return display.CompareNames(a.Voter, b.Voter) })
+	return counts
 }
 
 // reportedSideEffects returns what the machines have reported, by their ids. Only the leader knows that.

@@ -91,6 +91,7 @@ var handlers = map[wire.Method]handler{
 	wire.MethodHello:        document(Backend.Hello),
 	wire.MethodRecoveryInfo: document(Backend.RecoveryInfo),
 	wire.MethodOrder:        unary(undecoded, Backend.Order),
+	wire.MethodLargeOrder:   unary(undecoded, Backend.Order),
 	wire.MethodMemberOp:     raw(Backend.Operate),
 	wire.MethodAdminOp:      raw(Backend.Operate),
 	wire.MethodLocalOp:      raw(Backend.Operate),

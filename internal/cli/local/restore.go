@@ -317,6 +317,7 @@ func (r *Restoration) nextSteps() []string {
 		"  2. A backup has no trusted keys. If the fleet has a signing key, add it: pacectl trust FILE.pub",
 		"  3. Start pace-node. If the old voter had a helper, set it with --provision-helper.",
 		"     A backup has no helper. Without one, no machine gets new values or certificates.",
+		"     Then make it the fleet's helper: pacectl helper " + display.Argument(cmp.Or(old.Name, "VOTER")),
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),
 		"     On a machine that trusts no key, also run: sudo pacectl recover --follow=" + key,

@@ -10,7 +10,7 @@ import (
 	"pace-node/internal/format/signed"
 )
 
-// Quota validates and counts the provisioned files: the files that the leader's helper has returned for this machine.
+// Quota validates and counts the provisioned files: the files that the helper has returned for this machine.
 // They are not signed, so Quota accepts only regular files inside their folder, up to a total number and size.
 type Quota struct{ files, bytes int64 }
 

@@ -29,6 +29,7 @@ const (
 	MethodBundlePart   Method = 0x1E // downloads a part of a bundle
 	MethodFleetSummary Method = 0x1F // asks for the signed, public description of a node's fleet
 	MethodSSH          Method = 0x20 // asks for a connection to a machine's sshd
+	MethodLargeOrder   Method = 0x21 // an order whose answer may be large, such as a helper's answer
 )
 
 // Access is who may send a method.
@@ -73,6 +74,7 @@ var Methods = []MethodInfo{
 	{Method: MethodFleetSummary, Name: "FleetSummary", Access: AccessAnybody, MaxRequest: 64, MaxReply: 64 << 10,
 		OncePerConnection: true},
 	{Method: MethodSSH, Name: "SSH", Access: AccessLocal, MaxRequest: 1 << 10, MaxReply: 16 << 10},
+	{Method: MethodLargeOrder, Name: "LargeOrder", Access: AccessVoter, MaxRequest: 512 << 10, MaxReply: 4 << 20},
 }
 
 // LookupMethod returns v's entry in Methods.

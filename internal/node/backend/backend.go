@@ -204,6 +204,7 @@ func (b *Backend) Order(ctx context.Context, peer server.Peer, payload []byte) (
 	status := b.Manager.Status()
 	handlers := api.OrderHandlers{
 		ProvisionOrders: b.ProvisionAgent,
+		HelperOrders:    b.Provisioner,
 		RolloutOrders:   b.RolloutAgent,
 		SignerOrders:    b.Signers,
 		RunOrders:       b.Runs,

@@ -11,12 +11,30 @@ import (
 // observe records the executor's answer.
 func (s *Service) observe(status executor.Status, err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-
+	couldRevert := s.mayRevertLocked()
 	s.executorErr = err
 	if err == nil {
 		s.setLocked(s.progressOf(status))
 	}
+	hasEnded := couldRevert && !s.mayRevertLocked()
+	s.mu.Unlock()
+
+	if hasEnded {
+		s.cfg.Announce()
+	}
+}
+
+// MayRevert reports whether an attempt may be unfinished. Its revert could then install an earlier pace-node.
+func (s *Service) MayRevert() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mayRevertLocked()
+}
+
+func (s *Service) mayRevertLocked() bool {
+	progress := &s.progress
+	awaitsReboot := progress.RebootDue || progress.Phase == messages.NeedsReboot
+	return s.executorErr != nil || progress.Phase.Running() || awaitsReboot
 }
 
 // setLocked replaces s.progress, and wakes the requests that wait for a change. The caller holds s.mu.

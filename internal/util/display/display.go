@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -97,6 +98,16 @@ func Plural(n int, one, many string) string {
 		return "1 " + one
 	}
 	return fmt.Sprintf("%d %s", n, many)
+}
+
+// List returns a text such as "alder, birch and 7 more". names has the first of total things, and at least one.
+func List(names []string, total int) string {
+	if more := total - len(names); more > 0 {
+		names = append(slices.Clip(names), fmt.Sprint(more, " more"))
+	}
+	last := len(names) - 1
+	text := strings.Join(names[:last], ", ") + " and " + names[last]
+	return strings.TrimPrefix(text, " and ") // A single name needs no "and".
 }
 
 // ShortID returns the start of a fleet's id, which is enough for a person to tell two fleets apart.

@@ -64,7 +64,7 @@ func TestBrokenScriptNamesTheCause(t *testing.T) {
 	} {
 		sim.Run(t, func(s *sim.Sim) {
 			a := s.Founder(sim.Helper(s.Script(firstLine + printAnswer)))
-			s.Refused(a.Do(api.TryHelper.With(api.MachineRef{ID: a.ID()})), cause)
+			s.Refused(a.Do(api.TryHelper.With(api.HelperTrial{ID: a.ID()})), cause)
 			s.Contains(a.QueueEntry(a).LastError, cause)
 		})
 	}
@@ -86,7 +86,7 @@ func TestDryRunChecksEverythingAndChangesNothing(t *testing.T) {
 		before := b.Manifest()
 		dryRun := func(extra string) error {
 			s.WriteFile(file, `{"configuration":{"a":"b"},`+extra+"}")
-			return a.Do(api.TryHelper.With(api.MachineRef{ID: b.ID()}))
+			return a.Do(api.TryHelper.With(api.HelperTrial{ID: b.ID()}))
 		}
 		s.Refused(dryRun(`"pace":{"files":{"/etc/motd":{"text":""}}}`), "/etc/motd")
 		s.Refused(dryRun(`"pace":{"files":{"a":{"text":""},"a/b":{"text":""}}}`), "a/b")
@@ -143,7 +143,7 @@ func TestSecretsStayPrivate(t *testing.T) {
 			s.WriteFile(helper, script)
 			s.Must(leader.Do(api.Reapply.With(api.ApplyRequest{ID: learner.ID()})))
 			time.Sleep(30 * time.Second)
-			request := api.TryHelper.With(api.MachineRef{ID: learner.ID()})
+			request := api.TryHelper.With(api.HelperTrial{ID: learner.ID()})
 			doc, err := leader.API().AsAdmin(s.Context(), request)
 			dryRuns += fmt.Sprint(string(doc), err)
 			for _, m := range s.Machines {

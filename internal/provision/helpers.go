@@ -1,0 +1,251 @@
+package provision
+
+// This file tracks which voters have a helper, and chooses the voter whose helper answers for a machine.
+// The fleet records one voter. Another voter's copy stands in only if that voter cannot answer for standInAfter.
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/helper"
+)
+
+// standInAfter outlasts the restart of a node, so that an upgrade of pace-node uses no other copy of the helper.
+const standInAfter = 10 * time.Second
+
+// Members is what Helpers needs from its node. Any goroutine may call the methods.
+type Members interface {
+	ID() string
+	View() *fleet.View
+	// Connected reports whether id is this machine, or there is a session with that machine.
+	Connected(id string) bool
+}
+
+// Offer is what a machine announces about its helper or default answer. It is zero if the machine has neither.
+type Offer struct {
+	Usable  bool
+	Broken  bool
+	Version string // empty until the machine has read its helper; see fleet.Helper
+	Digests helper.Digests
+}
+
+func (o Offer) exists() bool { return o.Usable || o.Broken }
+
+// Helpers knows this node's helper, and what the other machines have announced about theirs.
+// The Service keeps it current, and rollouts read it too. It is safe for concurrent use.
+type Helpers struct {
+	node Members
+	own  helper.Helper
+	key  []byte // makes a version useless for guessing a password in the helper
+
+	mu          sync.Mutex
+	ownProblem  error
+	offers      map[string]Offer     // by id, and also this node's own
+	silent      map[string]bool      // by id: the voter has stopped answering, although its session may last
+	unableSince map[string]time.Time // by id: when this node first saw that the voter cannot answer
+}
+
+// NewHelpers checks this node's helper for the first time. secret must be private to this node, and never change.
+func NewHelpers(node Members, own helper.Helper, secret []byte) *Helpers {
+	h := &Helpers{
+		node: node, own: own, key: secret,
+		offers: map[string]Offer{}, silent: map[string]bool{}, unableSince: map[string]time.Time{},
+	}
+	h.setOwn(own.Check(), Offer{})
+	return h
+}
+
+// Own returns this node's offer. The caller must not change its digests.
+func (h *Helpers) Own() Offer {
+	offer, _ := h.offerOf(h.node.ID())
+	return offer
+}
+
+func (h *Helpers) offerOf(id string) (offer Offer, known bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	offer, known = h.offers[id]
+	return offer, known
+}
+
+// problem returns why this node's helper has failed its latest check, or nil.
+func (h *Helpers) problem() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.ownProblem
+}
+
+// readOwn checks and reads this node's helper again. It gives up when ctx ends, so that a file on a network share that
+// hangs does not keep the node from stopping.
+func (h *Helpers) readOwn(ctx context.Context) (version string, isNew bool, _ error) {
+	type reading struct {
+		problem error
+		code    helper.Code
+	}
+	done := make(chan reading, 1)
+	go func() { done <- reading{h.own.Check(), h.own.Read()} }()
+
+	select {
+	case <-ctx.Done():
+		return "", false, ctx.Err()
+	case r := <-done:
+		if r.problem != nil {
+			return "", h.setOwn(r.problem, Offer{}), r.problem
+		}
+		mac := hmac.New(sha256.New, h.key)
+		mac.Write([]byte("pace-node helper version\x00" + r.code.Whole))
+		version = fmt.Sprintf("%.8x", mac.Sum(nil))
+		return version, h.setOwn(nil, Offer{Version: version, Digests: r.code.Digests}), nil
+	}
+}
+
+// setOwn stores the result of a check, and reports whether it differs from the last one.
+func (h *Helpers) setOwn(problem error, offer Offer) (isNew bool) {
+	offer.Usable = problem == nil
+	offer.Broken = problem != nil && !errors.Is(problem, helper.ErrNone)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	last := h.offers[h.node.ID()]
+	isNew = fmt.Sprint(problem, offer) != fmt.Sprint(h.ownProblem, last)
+	h.ownProblem = problem
+	h.offers[h.node.ID()] = offer
+	return isNew
+}
+
+// noteAnnouncement stores another machine's offer.
+func (h *Helpers) noteAnnouncement(id string, a wire.Announce) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.offers[id] = Offer{
+		Usable: a.Provisions, Broken: a.HelperBroken, Version: a.HelperVersion, Digests: a.HelperDigests,
+	}
+	delete(h.silent, id)
+}
+
+// setSilent records whether a voter has stopped answering.
+func (h *Helpers) setSilent(id string, silent bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.silent[id] = silent
+}
+
+func (h *Helpers) isSilent(id string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.silent[id]
+}
+
+// startTerm gives each voter the full time to connect to this new leader.
+func (h *Helpers) startTerm() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	clear(h.silent)
+	clear(h.unableSince)
+}
+
+// Expected reports whether machines should have values from a helper, even if no voter can answer now.
+// Only a voter goes by the fleet's record, because a learner does not know the other machines' values.
+func (h *Helpers) Expected() bool {
+	view := h.node.View()
+	return h.Own().exists() || (view.Helper().IsExpected() && isVoter(view, h.node.ID()))
+}
+
+// Usable reports whether a helper can answer now, or may do so within standInAfter.
+func (h *Helpers) Usable() bool {
+	view := h.node.View()
+	recorded := view.Helper()
+	if recorded.Voter == "" {
+		return h.Own().Usable && recorded.Vacancy != fleet.HelperLeftOver
+	}
+	isAble, isAwaited := h.stateOf(view, recorded.Voter)
+	return isAble || isAwaited || len(h.copies(view)) > 0
+}
+
+// votersFor returns the voters that may answer for m now, in order. It returns none while the right voter is awaited.
+// isUrgent ends that wait.
+func (h *Helpers) votersFor(view *fleet.View, m *fleet.Member, isUrgent bool) (voters []string) {
+	recorded := view.Helper().Voter
+	if recorded == "" { // Until the fleet records a helper, each leader runs its own.
+		if h.Usable() {
+			return []string{h.node.ID()}
+		}
+		return nil
+	}
+
+	for _, id := range []string{view.HelperVoterFor(m), recorded} {
+		switch isAble, isAwaited := h.stateOf(view, id); {
+		case isAble && !slices.Contains(voters, id):
+			voters = append(voters, id)
+		case isAwaited && !isUrgent && len(voters) == 0:
+			return nil
+		}
+	}
+	for _, id := range h.copies(view) {
+		if !slices.Contains(voters, id) {
+			voters = append(voters, id)
+		}
+	}
+	return voters
+}
+
+// copies returns the voters whose helper can answer now. This node comes first.
+func (h *Helpers) copies(view *fleet.View) (ids []string) {
+	for _, voter := range view.Voters() {
+		switch {
+		case !h.canAnswer(view, voter.ID):
+		case voter.ID == h.node.ID():
+			ids = slices.Insert(ids, 0, voter.ID)
+		default:
+			ids = append(ids, voter.ID)
+		}
+	}
+	return ids
+}
+
+func (h *Helpers) canAnswer(view *fleet.View, id string) bool {
+	offer, _ := h.offerOf(id)
+	return offer.Usable && isVoter(view, id) && h.isOnline(id)
+}
+
+func (h *Helpers) isOnline(id string) bool { return h.node.Connected(id) && !h.isSilent(id) }
+
+// stateOf reports whether a machine's helper can answer, or else whether it is too early for a stand-in.
+func (h *Helpers) stateOf(view *fleet.View, id string) (isAble, isAwaited bool) {
+	isAble = h.canAnswer(view, id)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if isAble {
+		delete(h.unableSince, id)
+		return true, false
+	}
+	if h.unableSince[id].IsZero() {
+		h.unableSince[id] = time.Now()
+	}
+	return false, time.Since(h.unableSince[id]) < standInAfter && isVoter(view, id)
+}
+
+// hasNone reports whether a machine is online, and has announced that it has no helper, not even a broken one.
+func (h *Helpers) hasNone(id string) bool {
+	offer, known := h.offerOf(id)
+	return known && !offer.exists() && h.isOnline(id)
+}
+
+// noVoterHasOne reports whether hasNone holds for every voter.
+func (h *Helpers) noVoterHasOne(view *fleet.View) bool {
+	return !slices.ContainsFunc(view.Voters(), func(voter fleet.Member) bool { return !h.hasNone(voter.ID) })
+}
+
+func isVoter(view *fleet.View, id string) bool {
+	m, _ := view.Member(id)
+	return m.Role == fleet.RoleVoter
+}

@@ -1,0 +1,151 @@
+package provision
+
+// This file keeps the fleet's record of its helper current. The leader records the first helper, each new version of
+// it, and its removal from all voters. Only "pacectl helper" moves the record; see choose.go.
+
+import (
+	"context"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/fleet"
+	"pace-node/internal/queue"
+)
+
+// watchPeriod is how often the leader looks whether the helper's voter has gone or returned.
+const watchPeriod = 2 * time.Second
+
+// watchHelper follows the voters' helpers until this node stops leading.
+func (l *leader) watchHelper() {
+	hasForgotten := false
+	for {
+		view := l.node.View()
+		for _, voter := range view.Voters() {
+			if l.helpers.isSilent(voter.ID) && l.isAnswering(l.termCtx, voter.ID) {
+				l.helpers.setSilent(voter.ID, false)
+			}
+		}
+		if err := l.updateRecord(""); err != nil && l.termCtx.Err() == nil {
+			l.cfg.Logger.Debug("Cannot update the record of the helper. Retrying", "error", err.Error())
+		}
+
+		isGone := !l.helpers.Expected() && (view.Helper().Vacancy == fleet.HelperEnded || l.helpers.noVoterHasOne(view))
+		if isGone && !hasForgotten {
+			l.forgetRemovedHelper()
+		}
+		hasForgotten = isGone
+
+		var next <-chan time.Time
+		if !isGone {
+			next = time.After(watchPeriod)
+		}
+		if !l.wakeWatcher.Wait(l.termCtx, next) {
+			return
+		}
+		l.followHelpers()
+	}
+}
+
+// updateRecord changes the fleet's record if the voters' helpers call for that.
+// seen is the version with which the recorded voter has just answered, or "".
+func (l *leader) updateRecord(seen string) error {
+	if _, differs := l.wantedRecord(seen); !differs {
+		return nil
+	}
+	release, ok := l.recording.acquire(l.termCtx)
+	if !ok {
+		return l.node.NotLeader()
+	}
+	defer release()
+
+	wanted, differs := l.wantedRecord(seen)
+	if !differs {
+		return nil
+	}
+	// An announcement or an answer may be older than the record, so ask the voter for its present version.
+	if wanted.Voter != "" {
+		var err error
+		if wanted, err = l.readHelper(l.termCtx, wanted.Voter); err != nil {
+			return err
+		}
+	}
+	if wanted == l.node.View().Helper() {
+		return nil
+	}
+	self, _ := l.node.View().Member(l.node.ID())
+	command := fleet.NewCommand(fleet.SetHelper{Helper: wanted}, self.Key.String(), time.Now().Unix())
+	return l.node.Propose(l.termCtx, command)
+}
+
+// wantedRecord returns what the fleet should record, without a version, and whether the record may need a change.
+func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
+	view := l.node.View()
+	recorded := view.Helper()
+	if !view.CanRecordHelper() {
+		return recorded, false
+	}
+
+	if voter := recorded.Voter; voter != "" {
+		if isVoter(view, voter) && l.helpers.hasNone(voter) && l.helpers.noVoterHasOne(view) {
+			return fleet.Helper{Vacancy: fleet.HelperEnded}, true
+		}
+		offer, _ := l.helpers.offerOf(voter)
+		isOther := func(version string) bool { return version != "" && version != recorded.Version }
+		return fleet.Helper{Voter: voter}, l.helpers.canAnswer(view, voter) && (isOther(offer.Version) || isOther(seen))
+	}
+
+	switch copies := l.helpers.copies(view); {
+	case recorded.Vacancy == fleet.HelperLeftOver && !l.helpers.noVoterHasOne(view):
+		return recorded, false
+	case recorded.Vacancy == fleet.HelperLeftOver:
+		return fleet.Helper{Vacancy: fleet.HelperEnded}, true
+	case l.hasLeftOverHelper(view):
+		return fleet.Helper{Vacancy: fleet.HelperLeftOver}, true
+	case len(copies) > 0:
+		return fleet.Helper{Voter: copies[0]}, true
+	}
+	return fleet.Helper{Vacancy: fleet.HelperLost}, view.HasLostHelper()
+}
+
+// hasLeftOverHelper reports whether this node has founded a fleet with the helper and the values of another fleet.
+func (l *leader) hasLeftOverHelper(view *fleet.View) bool {
+	if view.Len() > 1 || view.Recovered() || view.Helper() != (fleet.Helper{}) || !l.helpers.Own().exists() {
+		return false
+	}
+	self, _ := view.Member(l.node.ID())
+	status := l.cfg.Agent.Status()
+	return status.Wants && status.ConfigDigest != "" && self.Provision.ConfigDigest == ""
+}
+
+// readHelper has a voter read its helper again. It fails unless that helper can be used.
+func (l *leader) readHelper(ctx context.Context, voter string) (fleet.Helper, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	answer, err := api.OrderHelperVersion.Send(ctx, l.node, voter, api.None{})
+	if err == nil && !isVersion(answer.Version) {
+		err = api.ErrInvalidAnswer
+	}
+	return fleet.Helper{Voter: voter, Version: answer.Version}, err
+}
+
+// forgetRemovedHelper drops a helper's failures and deferrals once the fleet has no helper, because no job would ever
+// replace them. It skips the machines with a certificate, which still need a helper.
+func (l *leader) forgetRemovedHelper() {
+	var ids []string
+	for m := range l.node.View().ReadMembers() {
+		isUnanswered := queue.HasFailed(m.Provision) || queue.LastOutcome(m.Provision) == queue.Deferred
+		if isUnanswered && !m.Provision.Certificate.Exists() {
+			ids = append(ids, m.ID)
+		}
+	}
+
+	for _, id := range ids {
+		l.mu.Lock()
+		l.queue.ForgetAttempts(id)
+		l.updateFailing()
+		l.mu.Unlock()
+		if !l.commitResult(id) && l.termCtx.Err() != nil {
+			return
+		}
+	}
+}
