@@ -92,6 +92,7 @@ var (
 // words lists the identifiers that are not series.
 var words = []string{
 	"sum", "max", "rate", "increase", "by", "on", "and", "or", "unless", "absent", "histogram_quantile",
+	"max_over_time",
 }
 
 // Every series, label and value in the rules and the dashboard must exist.

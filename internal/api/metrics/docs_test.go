@@ -31,7 +31,8 @@ func metricsMarkdown() string {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", r.Name, r.Kind, labelsText(r), r.Help)
 	}
 	b.WriteString("\nIn `pace_rollout_machines`, each machine counts once. " +
-		"A deferred machine that is also unhealthy counts as `unhealthy`.\n")
+		"A deferred machine that is also unhealthy counts as `unhealthy`.\n" +
+		"In `pace_machines`, a machine counts in [each state that applies](../fleet/monitoring.md#count-machines).\n")
 	return b.String()
 }
 

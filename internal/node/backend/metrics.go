@@ -6,6 +6,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
+	"pace-node/internal/planner"
 )
 
 // measure sets the metrics that are read at each scrape.
@@ -51,14 +52,20 @@ func (b *Backend) measureOverview(s *metrics.Snapshot) {
 	for _, problem := range overview.Verdict.Problems {
 		s.Set(metrics.Problem(problem), 1)
 	}
-	s.Set(metrics.ProvisionCertificates.With(metrics.ExpiredOffline), float64(overview.Summary.ExpiredOffline.Count))
+
+	summary := &overview.Summary
+	s.Set(metrics.Machines.With(api.Offline.String()), float64(summary.Offline.Count))
+	s.Set(metrics.Machines.With(planner.Outdated.String()), float64(summary.Gauges.Outdated))
+	s.Set(metrics.Machines.With(planner.Deferred.String()), float64(summary.Gauges.Deferred))
+	s.Set(metrics.Machines.With(planner.Failed.String()), float64(summary.Gauges.Failed))
+	s.Set(metrics.ProvisionCertificates.With(metrics.ExpiredOffline), float64(summary.ExpiredOffline.Count))
 	if overview.Rollout == nil {
 		return
 	}
 
 	s.Set(metrics.RolloutProgress.With(overview.Rollout.Progress.String()), 1)
 	s.Set(metrics.RolloutUnselected, float64(overview.Rollout.Unselected))
-	for state, count := range overview.Summary.Configuration {
+	for state, count := range summary.Configuration {
 		s.Set(metrics.RolloutMachines.With(state.String()), float64(count))
 	}
 }
