@@ -49,6 +49,7 @@ type options struct {
 	backupMegabytes int
 	wholeNodes      int
 	votersLearners  int
+	queueLearners   int
 }
 
 func main() {
@@ -61,6 +62,7 @@ func main() {
 	flag.IntVar(&o.backupMegabytes, "backup-megabytes", 150, "back up and restore a file of `N` MB")
 	flag.IntVar(&o.wholeNodes, "whole-nodes", 5000, "grow the fleet of the rows whole-* to at most `N` machines")
 	flag.IntVar(&o.votersLearners, "voters-learners", 1000, "give the fleet of the rows voters-* `N` learners")
+	flag.IntVar(&o.queueLearners, "queue-learners", 2000, "give the fleet of the rows queue-* `N` learners")
 	flag.Parse()
 
 	lab.Timeout = 12 * time.Minute
