@@ -33,7 +33,7 @@ func TestEveryMethodByEveryPeer(t *testing.T) {
 		"Follow Announce BundlePart":             {join, revoked, yes, yes, no},
 		"LocalOp SSH":                            {join, revoked, no, no, yes},
 		"AdminOp":                                {join, revoked, no, yes, yes},
-		"Order":                                  {join, revoked, retry, yes, no},
+		"Order LargeOrder":                       {join, revoked, retry, yes, no},
 	} {
 		for method := range strings.FieldsSeq(methods) {
 			want[method] = codes
