@@ -3,6 +3,7 @@ package compat
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -33,12 +34,7 @@ import (
 func TestThisVersion(t *testing.T) {
 	kept := filepath.Join("testdata", *frozen.Version)
 	if *frozen.Version != "" {
-		if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(*frozen.Version) {
-			t.Fatalf("%q is not a release's version; run: make freeze VERSION=1.2.3", *frozen.Version)
-		}
-		if _, err := os.Lstat(kept); err == nil {
-			t.Fatalf("test/compat/%s exists; if that version is tagged, use a new one, and otherwise delete it", kept)
-		}
+		checkNewFolder(t, *frozen.Version)
 		version.Version = *frozen.Version
 	}
 
@@ -50,6 +46,26 @@ func TestThisVersion(t *testing.T) {
 		if err := os.CopyFS(kept, os.DirFS(folder)); err != nil {
 			t.Fatal(err, os.RemoveAll(kept))
 		}
+	}
+}
+
+// folderName matches a version. "+2" marks the second folder of the same version.
+var folderName = regexp.MustCompile(`^(\d+\.\d+\.\d+(?:-(?:alpha|beta|rc)\d+)?)(?:\+\d+)?$`)
+
+// checkNewFolder stops the test unless name is valid, and has never been used.
+func checkNewFolder(t *testing.T, name string) {
+	parts := folderName.FindStringSubmatch(name)
+	if parts == nil {
+		t.Fatalf("%q is not a version such as 1.2.3, 1.2.3-rc1 or 1.2.3+2; run: make freeze VERSION=1.2.3", name)
+	}
+
+	free := name
+	for count := 2; wasFrozen(t, free); count++ {
+		free = fmt.Sprintf("%s+%d", parts[1], count)
+	}
+	if free != name {
+		t.Fatalf("%s is already frozen, and later versions must read that data, so it is never replaced. "+
+			"To add a folder beside it, run: make freeze VERSION=%s", name, free)
 	}
 }
 
