@@ -29,6 +29,9 @@ type FactsResult struct {
 	Error     string    `json:"error,omitempty"`
 }
 
+// factsFormat is the format of factsFile.
+const factsFormat durable.Format = 1
+
 // savedFacts is the content of factsFile.
 type savedFacts struct {
 	Fleet  string `json:"fleet"`
@@ -85,7 +88,7 @@ func (a *applier) factsPath() string { return filepath.Join(a.home.Dir, factsFil
 // lastFacts returns the last good result in this fleet, or an empty one.
 func (a *applier) lastFacts(fleet string) FactsResult {
 	var saved savedFacts
-	if err := durable.ReadJSON(a.factsPath(), &saved); err != nil || saved.Fleet != fleet {
+	if err := durable.ReadJSON(a.factsPath(), factsFormat, &saved); err != nil || saved.Fleet != fleet {
 		return FactsResult{}
 	}
 	info, err := os.Stat(a.factsPath())

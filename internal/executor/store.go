@@ -18,6 +18,9 @@ const stateFile = "state.json"
 // saveRetry is the wait between retries to save the state, for example while the disk is full.
 const saveRetry = 5 * time.Second
 
+// stateFormat is the format of stateFile.
+const stateFormat durable.Format = 1
+
 var errNotLoaded = errors.New("the state is not loaded yet")
 
 // stateStore owns the state: no other code reads or writes its file. It runs no script, and is safe for concurrent use.
@@ -57,7 +60,7 @@ func newStateStore(dir string, log *slog.Logger) *stateStore {
 // If load fails, readers get its error until a state is published.
 func (st *stateStore) load() (state, error) {
 	var s state
-	err := durable.ReadJSON(st.path, &s)
+	err := durable.ReadJSON(st.path, stateFormat, &s)
 	isUnfinished := s.Status.Phase.Running() || s.Status.Phase == messages.Deferred
 	if err == nil && isUnfinished && s.Trying == nil {
 		err = errors.New("the running bundle is missing")

@@ -24,6 +24,9 @@ import (
 // ledgerFile is in Machine.Dir.
 const ledgerFile = "placed-files.json"
 
+// ledgerFormat is the format of ledgerFile.
+const ledgerFormat durable.Format = 1
+
 // Machine is where files are placed.
 type Machine struct {
 	Dir    string // the executor's own folder, for the ledger and the saved copies
@@ -47,7 +50,7 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	m.Limits = cmp.Or(m.Limits, usualLimits)
 	p := &Placer{Machine: m}
 	path := filepath.Join(m.Dir, ledgerFile)
-	err := durable.ReadJSON(path, &p.ledger)
+	err := durable.ReadJSON(path, ledgerFormat, &p.ledger)
 	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0
 	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
 		p.formerRecords = p.ledger.Records

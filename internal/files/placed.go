@@ -20,7 +20,7 @@ func PlacedPaths(dir string) ([]string, error) {
 	var saved struct {
 		Records map[string]json.RawMessage `json:"records"`
 	}
-	if err := durable.ReadJSON(file, &saved); err != nil {
+	if err := durable.ReadJSON(file, ledgerFormat, &saved); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(saved.Records)), func(path string) bool {

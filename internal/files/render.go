@@ -119,12 +119,15 @@ func keepRendered(dir string, rendered templates.Rendered) (version ledger.Versi
 	return version, source, os.WriteFile(filepath.Join(dir, source), rendered.Content, 0o600)
 }
 
+// wantsFormat is the format of wantsFile.
+const wantsFormat durable.Format = 1
+
 // Load returns what Render has returned for dir.
 func Load(dir string) (Target, error) {
 	target := Target{Dir: dir}
 	encoded, err := os.ReadFile(filepath.Join(dir, wantsFile))
 	if err == nil {
-		err = json.Unmarshal(encoded, &target)
+		err = durable.DecodeJSON(encoded, wantsFormat, &target)
 	}
 	if err != nil {
 		return Target{}, fmt.Errorf("cannot read the attempt's list of files: %w", err)

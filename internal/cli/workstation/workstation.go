@@ -16,6 +16,9 @@ import (
 	"pace-node/internal/system/durable"
 )
 
+// stateFormat is the format of the State's file.
+const stateFormat durable.Format = 1
+
 // State is the content of the file pace-node/workstation.json in the account's configuration folder.
 type State struct {
 	Host   string            `json:"host,omitempty"`   // the default for --via
@@ -120,7 +123,7 @@ func (s *State) read(path string) error {
 		return nil
 	}
 
-	return durable.ReadJSON(path, s)
+	return durable.ReadJSON(path, stateFormat, s)
 }
 
 // Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.

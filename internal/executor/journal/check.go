@@ -7,10 +7,14 @@ import (
 	"time"
 
 	"pace-node/internal/format/messages"
+	"pace-node/internal/system/durable"
 )
 
 // checkFile, in the folder of a log, holds a storedCheck. The root unit exits between two checks, so memory won't do.
 const checkFile = "check.json"
+
+// checkFormat is the format of checkFile.
+const checkFormat durable.Format = 1
 
 type storedCheck struct {
 	Passed bool      `json:"passed"`
@@ -28,7 +32,7 @@ func (l Log) NoteCheck(passed bool) {
 func (l Log) LastCheck() *messages.CheckResult {
 	var stored storedCheck
 	encoded, err := os.ReadFile(filepath.Join(l.dir, checkFile))
-	if err != nil || json.Unmarshal(encoded, &stored) != nil {
+	if err != nil || durable.DecodeJSON(encoded, checkFormat, &stored) != nil {
 		return nil
 	}
 	return &messages.CheckResult{Passed: stored.Passed, AgeMS: max(time.Since(stored.At).Milliseconds(), 0)}

@@ -26,6 +26,9 @@ const (
 	renewingFile  = "renewing"   // the copy that renew writes, until it is complete
 )
 
+// largeListFormat is the format of largeListFile.
+const largeListFormat durable.Format = 1
+
 // largeList lists the large files of an attempt's bundle, so that renew can verify them later.
 type largeList struct {
 	Files []File `json:"files"`
@@ -57,7 +60,7 @@ func (c *Copies) Claim(ctx context.Context, attempt int64, isRevert bool) error 
 
 	var list largeList
 	listPath := c.path(attempt, largeListFile)
-	if err := durable.ReadJSON(listPath, &list); err != nil {
+	if err := durable.ReadJSON(listPath, largeListFormat, &list); err != nil {
 		return fmt.Errorf("cannot read %s: %w", listPath, err)
 	}
 	if len(list.Files) == 0 {

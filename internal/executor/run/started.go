@@ -17,6 +17,9 @@ const (
 	startedMemory = 24 * time.Hour
 )
 
+// startedFormat is the format of startedFile.
+const startedFormat durable.Format = 1
+
 // startedList lists the commands that have started. It is saved before each start, so nothing runs twice.
 type startedList struct {
 	Started []startedCommand `json:"started"` // oldest first
@@ -51,7 +54,7 @@ func (l *startedList) add(c signed.Command, number int64, now time.Time) {
 
 func (s *Service) readStarted() (l startedList, err error) {
 	path := filepath.Join(s.home.Dir, startedFile)
-	if err := durable.ReadJSON(path, &l); err != nil {
+	if err := durable.ReadJSON(path, startedFormat, &l); err != nil {
 		return startedList{}, durable.CannotRead(path, err, "to forget earlier runs, delete it")
 	}
 	return l, nil

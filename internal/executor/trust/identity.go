@@ -21,6 +21,9 @@ import (
 // identityFile, in Home.Dir, holds an Identity.
 const identityFile = "identity.json"
 
+// identityFormat is the format of identityFile.
+const identityFormat durable.Format = 1
+
 // Identity says which machine of which fleet this is. In the executor's record, an empty field is not known yet.
 type Identity struct {
 	Fleet   string `json:"fleet"`
@@ -37,7 +40,7 @@ func (h Home) identityPath() string { return filepath.Join(h.Dir, identityFile) 
 
 // readIdentity returns the executor's record. If there is no file yet, it returns an empty Identity and no error.
 func (h Home) readIdentity() (recorded Identity, err error) {
-	if err := durable.ReadJSON(h.identityPath(), &recorded); err != nil {
+	if err := durable.ReadJSON(h.identityPath(), identityFormat, &recorded); err != nil {
 		return Identity{}, durable.CannotRead(h.identityPath(), err, "to record it again, delete it")
 	}
 	return recorded, nil

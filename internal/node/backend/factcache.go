@@ -2,7 +2,6 @@ package backend
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"os"
@@ -245,6 +244,9 @@ func (b *Backend) copyLastSeen(ctx context.Context) error {
 	return nil
 }
 
+// factsFormat is the format of statedir.FactsFile.
+const factsFormat durable.Format = 1
+
 // factsFile is the content of statedir.FactsFile.
 type factsFile struct {
 	Fleet    string             `json:"fleet"`
@@ -258,7 +260,7 @@ func (b *Backend) factsPath() string { return filepath.Join(b.Env.Dir.Path(), st
 func (b *Backend) loadFacts() {
 	var file factsFile
 	data, _ := os.ReadFile(b.factsPath())
-	err := json.Unmarshal(data, &file)
+	err := durable.DecodeJSON(data, factsFormat, &file)
 	isForThisFleet := err == nil && file.Fleet == b.Manager.View().FleetID()
 	if !isForThisFleet || !holdsFacts(b.Manager.Status()) {
 		_ = os.Remove(b.factsPath())

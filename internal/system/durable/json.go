@@ -11,29 +11,30 @@ import (
 // ErrNewerFormat means that only a later version of pace-node can read a file.
 var ErrNewerFormat = errors.New("the file is too new")
 
-// jsonFormat is the newest format of plain JSON documents that this version reads.
-const jsonFormat = 1
+// Format is the newest format of one kind of document that this version reads. Each kind has its own constant, so that
+// a change to one kind leaves the others readable for older versions. docs/design/formats.md lists them.
+type Format uint64
 
 // DecodeJSON decodes a stored JSON object. It ignores unknown fields, so the next write drops them.
 //
 // The object's field "format" counts as 1 if it is absent. A later version of pace-node raises that number when it adds
 // a field that this version must not ignore or drop. DecodeJSON then returns ErrNewerFormat.
-func DecodeJSON(data []byte, v any) error {
+func DecodeJSON(data []byte, newest Format, v any) error {
 	var document struct {
-		Format uint64 `json:"format"`
+		Format Format `json:"format"`
 	}
 	if err := json.Unmarshal(data, &document); err != nil {
 		return err
 	}
-	if document.Format > jsonFormat {
+	if document.Format > newest {
 		return fmt.Errorf("%w: it has format %d, and this version reads up to %d, so upgrade pace-node",
-			ErrNewerFormat, document.Format, jsonFormat)
+			ErrNewerFormat, document.Format, newest)
 	}
 	return json.Unmarshal(data, v)
 }
 
 // ReadJSON decodes a file with DecodeJSON. A missing file is no error, and leaves v as it is.
-func ReadJSON(path string, v any) error {
+func ReadJSON(path string, newest Format, v any) error {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -41,7 +42,7 @@ func ReadJSON(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	return DecodeJSON(data, v)
+	return DecodeJSON(data, newest, v)
 }
 
 // IsDamaged reports whether an error from reading and decoding a file means that its content is lost.
