@@ -3,6 +3,7 @@ package executor
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/format/messages"
@@ -16,7 +17,8 @@ func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 	s, err := h.store.current()
 	switch {
 	case query.List: // A damaged state must not hide the runs that try to repair it.
-		return messages.Chunk{Entries: h.listEntries(s, query), DroppedUntil: h.journal.DroppedUntil(query.Fleet)}, nil
+		entries, err := h.listEntries(s, query)
+		return messages.Chunk{Entries: entries, DroppedUntil: h.journal.DroppedUntil(query.Fleet)}, err
 	case err != nil && query.Attempt == 0: // Only the state knows which attempt is the last one.
 		return messages.Chunk{}, err
 	case query.Tail && s.Status.Fleet == query.Fleet: // Never show the status of an attempt for another fleet.
@@ -26,9 +28,12 @@ func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 	}
 
 	// Find the entry, and how far its attempt or run is.
-	entry, found := h.findEntry(s, query.Fleet, cmp.Or(query.Attempt, s.Status.Attempt))
-	if !found {
+	entry, err := h.findEntry(s, query.Fleet, cmp.Or(query.Attempt, s.Status.Attempt))
+	if errors.Is(err, journal.ErrNoEntry) {
 		return messages.Chunk{}, nil
+	}
+	if err != nil { // Show no output, because it may be from another fleet.
+		return messages.Chunk{}, err
 	}
 	phase := messages.Idle
 	if entry.RunID != "" {
@@ -49,24 +54,38 @@ func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 
 // findEntry returns an entry of a fleet. s is this machine's saved state. The latest attempt's entry comes from s,
 // and not from the journal, so that the history agrees with the status even after a crash.
-func (h history) findEntry(s state, fleet string, number int64) (journal.StoredEntry, bool) {
+func (h history) findEntry(s state, fleet string, number int64) (entry journal.StoredEntry, err error) {
 	entry, found := s.latestEntry()
 	if !found || entry.Attempt != number {
-		entry, found = h.journal.Read(number)
+		entry, err = h.journal.Read(number)
 	}
-	return entry, found && entry.Fleet == fleet
+	if err == nil && entry.Fleet != fleet {
+		return journal.StoredEntry{}, journal.ErrNoEntry
+	}
+	return entry, err
 }
 
 // listEntries returns as many entries as fit into one answer (a Chunk), newest first.
 // To get the next page, the caller sets query.Attempt to the lowest number that it has.
-func (h history) listEntries(s state, query messages.OutputQuery) (entries []messages.Entry) {
+func (h history) listEntries(s state, query messages.OutputQuery) (entries []messages.Entry, err error) {
+	numbers, err := h.journal.Numbers()
+	if err != nil {
+		return nil, err
+	}
+
 	size := 0
-	for _, number := range h.journal.Numbers() {
+	for _, number := range numbers {
 		if query.Attempt != 0 && number >= query.Attempt {
 			continue
 		}
-		stored, found := h.findEntry(s, query.Fleet, number)
-		if !found || stored.At < query.Since {
+		stored, err := h.findEntry(s, query.Fleet, number)
+		if errors.Is(err, journal.ErrNoEntry) {
+			continue
+		}
+		if err != nil { // One bad entry must neither vanish, nor hide the others.
+			stored.Entry = h.journal.DescribeUnreadable(number, err)
+		}
+		if stored.At < query.Since {
 			continue
 		}
 
@@ -84,7 +103,7 @@ func (h history) listEntries(s state, query messages.OutputQuery) (entries []mes
 		}
 		entries = append(entries, entry)
 	}
-	return entries
+	return entries, nil
 }
 
 // phaseOfRun returns the phase that is sent with a run's output, in Chunk.Phase. Idle means that the run has a result.

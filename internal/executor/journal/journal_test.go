@@ -22,6 +22,14 @@ func newJournal(t *testing.T, entries int64) Journal {
 	return j
 }
 
+func (j Journal) mustList(t *testing.T) []int64 {
+	numbers, err := j.Numbers()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return numbers
+}
+
 func (j Journal) addNext(fleet string) (number int64) {
 	entry := StoredEntry{Entry: messages.Entry{Attempt: j.Reserve(0)}, Fleet: fleet}
 	j.MakeRoomFor(entry, 0)
@@ -33,7 +41,7 @@ func (j Journal) addNext(fleet string) (number int64) {
 func TestNewEntryDoesNotReadTheWholeJournal(t *testing.T) {
 	j := newJournal(t, messages.MaxEntries)
 	readingAll := testing.AllocsPerRun(1, func() {
-		for _, number := range j.Numbers() {
+		for _, number := range j.mustList(t) {
 			j.entrySize(number)
 			j.Read(number)
 		}
@@ -43,7 +51,7 @@ func TestNewEntryDoesNotReadTheWholeJournal(t *testing.T) {
 	if adding > readingAll/4 {
 		t.Errorf("a new entry takes %.0f allocations, and reading all entries takes %.0f", adding, readingAll)
 	}
-	if entries := len(j.Numbers()); entries != messages.MaxEntries {
+	if entries := len(j.mustList(t)); entries != messages.MaxEntries {
 		t.Errorf("the journal has %d entries", entries)
 	}
 }
@@ -55,7 +63,7 @@ func TestSizeLimitHoldsBetweenSweeps(t *testing.T) {
 		for range 2 * sweepEvery {
 			number := j.addNext("ours")
 			var size int64
-			for _, number := range j.Numbers() {
+			for _, number := range j.mustList(t) {
 				size += j.entrySize(number)
 			}
 			if size > maxJournal {
@@ -74,7 +82,7 @@ func TestOtherFleetIsRemovedEvenIfAPowerCutTookTheLastEntry(t *testing.T) {
 	j := newJournal(t, sweepEvery+5)
 	j.Reserve(0)
 	j.addNext("another")
-	if _, found := j.Read(1); found {
+	if _, err := j.Read(1); !errors.Is(err, ErrNoEntry) {
 		t.Error("the first fleet's entries are still there")
 	}
 }

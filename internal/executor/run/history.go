@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/redact"
 )
 
@@ -19,6 +20,9 @@ import (
 
 // resultFile is in the command's folder of the journal.
 const resultFile = "result.json"
+
+// resultFormat is the format of resultFile.
+const resultFormat durable.Format = 1
 
 // describeCommand returns the entry of a run that starts now.
 // The entry shows the command line, with private keys and the values of this machine's secrets masked.
@@ -86,11 +90,10 @@ func (s *Service) saveResult(number int64, id string, result messages.RunResult)
 // savedResult returns the result of a command that does not run now.
 func (s *Service) savedResult(number int64, id string) messages.RunResult {
 	var saved storedResult
-	data, err := os.ReadFile(s.cfg.Journal.Path(number, resultFile))
-	if err != nil {
-		return messages.RunResult{State: messages.RunLost, Reason: interrupted}
+	if err := durable.ReadJSON(s.cfg.Journal.Path(number, resultFile), resultFormat, &saved); err != nil {
+		return messages.RunResult{State: messages.RunLost, Reason: "cannot read its result: " + err.Error()}
 	}
-	if err := json.Unmarshal(data, &saved); err != nil || saved.ID != id {
+	if saved.ID != id { // The file is missing, or belongs to an earlier command.
 		return messages.RunResult{State: messages.RunLost, Reason: interrupted}
 	}
 
