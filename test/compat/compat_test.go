@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/statedir"
 	"pace-node/internal/membership/invite"
 	"pace-node/test/sim"
 )
@@ -46,6 +47,7 @@ func checkFolder(t *testing.T, folder string) {
 	}
 	check("state", thawed.checkState)
 	check("applied bundles", thawed.checkAppliedBundles)
+	check("history", thawed.checkHistory)
 	check("backup", thawed.checkBackup)
 	check("bundle", thawed.checkBundle)
 	check("invite", thawed.checkInvite)
@@ -99,6 +101,36 @@ func (s thawed) checkState() {
 	s.Must(s.voter.Write(11))
 	s.Within(patience, s.secondVoter.VotesWith(s.voter), s.learner.Follows(s.voter))
 	s.Equal(s.learner.Written(), 11)
+}
+
+// checkHistory shows that each attempt and run that the learner has stored is still listed, with its result.
+func (s thawed) checkHistory() {
+	stored, err := filepath.Glob(filepath.Join(trust.Locate(s.learner.Dir).Dir, "journal", "*", "entry.json"))
+	s.Must(err)
+	s.learner.Start()
+	request := api.OutputRequest{ID: s.learner.ID()}
+	reader := api.OutputReader{Send: s.learner.API().AsAdmin, Own: true, Request: request}
+	history, err := reader.History(s.Context(), 0)
+	s.Must(err)
+
+	s.Equal(len(history.Entries), max(len(stored), 1))
+	for _, entry := range history.Entries {
+		s.Equal(entry.Outcome, messages.OutcomeSucceeded)
+	}
+}
+
+// The folder 0.1.0 has no local hold, so this test has the file as that version writes it.
+func TestLocalHoldOfTheFirstVersion_Quick(t *testing.T) {
+	sim.Run(t, func(base *sim.Sim) {
+		s := thaw(base, filepath.Join("testdata", "0.1.0"))
+		until := time.Now().Add(time.Hour).Unix()
+		s.WriteFile(s.learner.Path(statedir.HoldFile),
+			fmt.Sprintf(`{"on":true,"reason":"debugging","login":"ops","until":%d}`, until))
+		s.learner.Start()
+
+		hold := s.learner.StatusOf(s.learner).Hold
+		s.Equal(hold != nil && hold.Reason == "debugging" && hold.Login == "ops" && hold.LeftMS > 0, true)
+	})
 }
 
 // checkAppliedBundles shows that a machine remembers what it has run. The root unit keeps that in the same files.

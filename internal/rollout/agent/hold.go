@@ -4,11 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
-	"os"
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/display"
 
@@ -20,6 +21,9 @@ import (
 // It then treats the machine as deferred, as if the ready script had said "not now".
 //
 // The other kind of hold is set on a voter, and is part of the fleet's state. This file never changes that kind.
+
+// holdFormat is the format of Config.HoldFile.
+const holdFormat durable.Format = 1
 
 // MaxLocalHold is the longest that a machine's own administrator can hold it.
 const MaxLocalHold = 30 * 24 * time.Hour
@@ -78,23 +82,37 @@ func (s *Service) saveHold(hold fleet.Hold) error {
 	defer s.savingHold.Unlock()
 	defer s.cfg.Announce() // Tell the rest of this node to read LocalHold again.
 
-	encoded, _ := json.Marshal(hold)
-	if err := durable.WriteFileAtomic(s.cfg.HoldFile, encoded, 0o600, nil); err != nil {
+	if err := s.writeHold(hold); err != nil {
 		return api.Refuse("cannot save the hold: "+err.Error(), "To check the disk, run: pacectl doctor")
 	}
 	s.localHold.Store(&hold)
+	s.cfg.Board.Clear(conditions.HoldUnreadable)
 	return nil
 }
 
+// writeHold deletes the file if there is no hold. So damage to that file cannot hold a machine that was released.
+func (s *Service) writeHold(hold fleet.Hold) error {
+	if hold.On {
+		encoded, _ := json.Marshal(hold)
+		return durable.WriteFileAtomic(s.cfg.HoldFile, encoded, 0o600, nil)
+	}
+	if err := durable.Remove(s.cfg.HoldFile); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// loadHold holds this machine without a time limit if the file is unreadable.
+// Somebody may rely on that hold, and a reboot in the middle of their work cannot be undone.
 func (s *Service) loadHold() {
 	var hold fleet.Hold
-	encoded, err := os.ReadFile(s.cfg.HoldFile)
-	if err == nil {
-		err = json.Unmarshal(encoded, &hold)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Warn("Cannot read the local hold, so this machine is not held", "error", err.Error())
-		hold = fleet.Hold{}
+	if err := durable.ReadJSON(s.cfg.HoldFile, holdFormat, &hold); err != nil {
+		s.cfg.Board.Raise(conditions.HoldUnreadable, fmt.Sprintf("This machine stays held, because it cannot read "+
+			"%s: %v. If nobody needs that hold, release it", s.cfg.HoldFile, err))
+		hold = fleet.Hold{
+			On: true, Login: "pace-node",
+			Reason: "its local hold is unreadable; to end it, run there: " + conditions.HoldUnreadable.Remedy,
+		}
 	}
 	s.localHold.Store(new(hold.Shortened())) // Shortened cuts long texts, and limits an absurd end time.
 }
