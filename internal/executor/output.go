@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"slices"
 
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/format/messages"
@@ -71,6 +72,11 @@ func (h history) listEntries(s state, query messages.OutputQuery) (entries []mes
 	numbers, err := h.journal.Numbers()
 	if err != nil {
 		return nil, err
+	}
+
+	if latest := s.Entry.Attempt; latest != 0 && !slices.Contains(numbers, latest) { // The state still has that entry.
+		numbers = append(numbers, latest)
+		slices.SortFunc(numbers, func(a, b int64) int { return cmp.Compare(b, a) })
 	}
 
 	size := 0
