@@ -23,6 +23,8 @@ type QueryAnswer struct {
 	ConfigDigest string `json:"config_digest,omitempty"` // empty without a usable configuration
 	Busy         bool   `json:"busy,omitempty"`          // it is writing a configuration
 	Certified    bool   `json:"certified,omitempty"`     // its configuration has a certificate from this fleet
+	HasCA        bool   `json:"has_ca,omitempty"`        // it has a ca.pem from this fleet, even among damaged files
+	ClockMS      int64  `json:"clock_ms,omitempty"`      // its time in Unix milliseconds; 0 in a startup event
 
 	// Lease is a random token that the leader must send with each step. The machine chooses a new one at each start,
 	// with each configuration, and when it changes its fleet or its fleet is recovered. A delayed request then has an

@@ -70,7 +70,7 @@ type Agent struct {
 	suspect bool      // the last check found damage
 
 	mu         sync.Mutex
-	current    manifest // zero if there is no usable configuration
+	current    manifest // zero if it is missing or invalid
 	damage     error    // why there is no usable configuration
 	configured bool     // a configuration was installed since this node started
 	writing    bool
@@ -115,9 +115,13 @@ func (a *Agent) Status() wire.QueryAnswer {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	isOurs := a.current.FleetID == fleetID
 	status := wire.QueryAnswer{
-		Component: a.cfg.Component, BootID: a.bootID, ConfigDigest: a.current.Digest, Busy: a.writing,
-		Certified: a.current.FleetID == fleetID && a.current.hasCertificate(),
+		Component: a.cfg.Component, BootID: a.bootID, Busy: a.writing, HasCA: isOurs && a.current.has(caFile),
+	}
+	if a.damage == nil {
+		status.ConfigDigest = a.current.Digest
+		status.Certified = isOurs && a.current.has(certificateFile)
 	}
 	if refusal != "" {
 		status.Exempt = true
@@ -156,6 +160,7 @@ func (a *Agent) Query(context.Context, api.None) (wire.QueryAnswer, error) {
 
 	status := a.Status()
 	status.Lease = a.lease(a.node.View())
+	status.ClockMS = time.Now().UnixMilli()
 	return status, nil
 }
 

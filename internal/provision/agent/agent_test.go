@@ -102,7 +102,7 @@ func (m *machine) has(text string) {
 	m.t.Helper()
 	equal(m.t, must(m.store.verify(currentDir)).Digest, m.Status().ConfigDigest)
 	equal(m.t, m.file("current/files/d/f"), text)
-	equal(m.t, m.store.exists(stagingDir) || m.store.exists(discardDir), false)
+	equal(m.t, m.store.exists(stagingDir) || m.store.exists(previousDir), false)
 }
 
 func must[T any](v T, err error) T {
@@ -125,7 +125,7 @@ func TestLayout(t *testing.T) {
 	b.Certificate, b.Key = newPair()
 	b.CA, b.ServerClaims, b.OPAPolicies["a.rego"] = b.Certificate, []byte(`{"a":1}`), "policy"
 	m.install(b)
-	equal(t, m.file("previous/files/d/f"), "old")
+	equal(t, m.store.exists(previousDir), false)
 	for _, f := range []file{
 		{"configuration.json", 0o600, "{\n  \"a\": \"<new>\"\n}\n"},
 		{"server_claims.json", 0o600, "{\"a\":1}\n"},
@@ -262,6 +262,34 @@ func TestCrashLeavesAWholeConfiguration(t *testing.T) {
 		m.restart()
 		m.has(want)
 	}
+}
+
+func TestStartDeletesTheAnswersThatAnEarlierVersionKept(t *testing.T) {
+	m := setup(t)
+	m.install(body("a"))
+	for _, dir := range []string{previousDir, discardDir} {
+		equal(t, os.CopyFS(m.store.path(dir), os.DirFS(m.store.path(currentDir))), nil)
+	}
+	m.restart()
+	m.has("a")
+	equal(t, m.store.exists(discardDir), false)
+}
+
+func TestMachineReportsItsCA(t *testing.T) {
+	m, b := setup(t), body("a")
+	m.install(b)
+	equal(t, m.query().HasCA, false)
+	b.CA, _ = newPair()
+	m.install(b)
+	equal(t, m.query().HasCA, true)
+
+	equal(t, os.Remove(m.store.path("current/files/d/f")), nil)
+	m.restart()
+	equal(t, m.query().HasCA, true)
+	equal(t, m.query().ConfigDigest, "")
+	equal(t, m.try(b).Same, false)
+	m.join("second")
+	equal(t, m.query().HasCA, false)
 }
 
 func TestDamagedStagingIsNotInstalled(t *testing.T) {

@@ -21,10 +21,11 @@ const maxChangesSize = 64 << 10
 func (a *Agent) changes(next manifest, files []file) wire.AnswerChanges {
 	a.mu.Lock()
 	current := a.current
+	isIntact := a.damage == nil
 	a.mu.Unlock()
 
 	var old []file
-	if current.FleetID == next.FleetID {
+	if isIntact && current.FleetID == next.FleetID {
 		if current.Digest == next.Digest {
 			return wire.AnswerChanges{}
 		}

@@ -33,8 +33,10 @@ const (
 	secretMode fs.FileMode = 0o600
 	publicMode fs.FileMode = 0o644
 
-	settingsFile = "configuration.json"
-	keyFile      = "ssl/private.pem" // the private key for the helper's certificate; see tlsFiles
+	settingsFile    = "configuration.json"
+	certificateFile = "ssl/certificate.pem"
+	caFile          = "ssl/ca.pem"
+	keyFile         = "ssl/private.pem" // the private key for the helper's certificate; see tlsFiles
 )
 
 // file is one file of a configuration.

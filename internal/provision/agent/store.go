@@ -17,13 +17,13 @@ import (
 )
 
 // Names in the agent's folder. A configuration is the files that the leader's helper program has returned for this
-// machine. A new configuration is written to staging. A swap then renames previous to discard, current to previous,
-// and staging to current. Finally it deletes discard.
+// machine. A new configuration is written to staging. A swap then renames current to previous, and staging to current.
+// Finally it deletes previous, which may have a key or a password that the helper has withdrawn.
 const (
 	stagingDir   = "staging"
 	currentDir   = "current"
 	previousDir  = "previous"
-	discardDir   = "discard"
+	discardDir   = "discard" // only version 0.1.0 creates it
 	manifestFile = "manifest.json"
 )
 
@@ -65,11 +65,8 @@ func (m manifest) digest() string {
 	return hash(text)
 }
 
-// certificateFile is the path of the machine's certificate in a configuration.
-const certificateFile = "ssl/certificate.pem"
-
-func (m manifest) hasCertificate() bool {
-	return slices.ContainsFunc(m.Files, func(f manifestEntry) bool { return f.Path == certificateFile })
+func (m manifest) has(path string) bool {
+	return slices.ContainsFunc(m.Files, func(f manifestEntry) bool { return f.Path == path })
 }
 
 func hash(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
@@ -114,6 +111,7 @@ func (s store) prepare() error {
 		}
 	}
 
+	_ = os.RemoveAll(s.path(previousDir)) // A failure must not stop the node. The next swap reports it.
 	return errors.Join(os.RemoveAll(s.path(stagingDir)), os.RemoveAll(s.path(discardDir)), durable.SweepTemp(s.dir))
 }
 
@@ -128,13 +126,13 @@ func (s store) install(ctx context.Context, m manifest, files []file) error {
 	return s.swap()
 }
 
-// swap makes the staged configuration current, and keeps the one that it replaces.
+// swap makes the staged configuration current, and deletes the one that it replaces.
 func (s store) swap() error {
 	s.inPlace <- struct{}{}
 	defer func() { <-s.inPlace }()
 
 	if s.exists(currentDir) {
-		if err := s.rename(previousDir, discardDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.RemoveAll(s.path(previousDir)); err != nil {
 			return err
 		}
 		s.failpoint("agent.swap.previous.before")
@@ -151,7 +149,7 @@ func (s store) swap() error {
 	}
 	s.failpoint("agent.swap.current.after")
 
-	_ = os.RemoveAll(s.path(discardDir)) // prepare retries this.
+	_ = os.RemoveAll(s.path(previousDir)) // prepare retries this.
 	return nil
 }
 
@@ -210,6 +208,7 @@ func create(name string, f file) error {
 func (s store) rename(from, to string) error { return durable.Rename(s.path(from), s.path(to)) }
 
 // verify checks a configuration against its manifest. The error is fs.ErrNotExist if there is no manifest.
+// If only the files are damaged, it returns the manifest with the error.
 func (s store) verify(dir string) (manifest, error) {
 	text, _, err := s.read(dir + "/" + manifestFile)
 	if err != nil {
@@ -219,10 +218,8 @@ func (s store) verify(dir string) (manifest, error) {
 	if err := json.Unmarshal(text, &stored); err != nil || stored.Digest != stored.digest() {
 		return manifest{}, errors.New(manifestFile + " is invalid")
 	}
-	if _, err := s.load(dir, stored); err != nil {
-		return manifest{}, err
-	}
-	return stored, nil
+	_, err = s.load(dir, stored)
+	return stored, err
 }
 
 // load returns the files that a manifest lists, or an error if one of them differs from it.

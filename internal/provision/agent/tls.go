@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/certs"
 	"pace-node/internal/system/durable"
 )
 
@@ -30,10 +31,10 @@ const (
 // means that this machine has no matching key either.
 func tlsFiles(body *wire.ConfigureBody) (files []file, _ error) {
 	if body.CA != "" {
-		if err := checkCertificates(body.CA); err != nil {
+		if _, err := certs.Parse(body.CA); err != nil {
 			return nil, fmt.Errorf(`"ca" %w`, err)
 		}
-		files = append(files, file{path: "ssl/ca.pem", mode: publicMode, text: body.CA})
+		files = append(files, file{path: caFile, mode: publicMode, text: body.CA})
 	}
 
 	switch {
@@ -45,7 +46,7 @@ func tlsFiles(body *wire.ConfigureBody) (files []file, _ error) {
 		return nil, fmt.Errorf(`"certificate" and "key" may have at most %d bytes each`, maxPEM)
 	}
 
-	switch err := checkCertificates(body.Certificate); {
+	switch _, err := certs.Parse(body.Certificate); {
 	case err != nil:
 		return nil, fmt.Errorf(`"certificate" %w`, err)
 	case body.Key == "":
@@ -57,25 +58,6 @@ func tlsFiles(body *wire.ConfigureBody) (files []file, _ error) {
 		file{path: certificateFile, mode: publicMode, text: body.Certificate},
 		file{path: keyFile, mode: secretMode, text: body.Key},
 	), nil
-}
-
-// checkCertificates returns an error unless text is PEM with only certificates.
-// Certificate files get publicMode, so a private key must not slip into them.
-func checkCertificates(text string) error {
-	count := 0
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		count++
-		if _, err := x509.ParseCertificate(block.Bytes); err != nil || block.Type != "CERTIFICATE" {
-			return fmt.Errorf("has no valid certificate in block %d", count)
-		}
-	}
-
-	// pem.Decode silently skips broken blocks, so compare its count with the markers in the text.
-	allDecoded := strings.Count(text, "-----BEGIN ") == count && strings.Count(text, "-----END ") == count
-	if count == 0 || !allDecoded {
-		return errors.New("is not valid PEM")
-	}
-	return nil
 }
 
 // isPair reports whether key holds exactly the private key of the chain's first certificate.

@@ -5,6 +5,9 @@ import (
 	"crypto"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,6 +19,26 @@ var (
 	// spacing matches what may stand between the characters of base64, also in a quoted string.
 	spacing = lazy.Regexp(`\s+|\\+[nrt]?`)
 )
+
+// Parse returns the certificates of a file that must be PEM with only certificates.
+// Such a file is public, so a private key must not slip into it. The error continues a sentence that names the file.
+func Parse(text string) (certificates []*x509.Certificate, _ error) {
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err != nil || block.Type != "CERTIFICATE" {
+			return nil, fmt.Errorf("has no valid certificate in block %d", len(certificates)+1)
+		}
+		certificates = append(certificates, c)
+	}
+
+	// pem.Decode silently skips broken blocks, so compare its count with the markers in the text.
+	count := len(certificates)
+	allDecoded := strings.Count(text, "-----BEGIN ") == count && strings.Count(text, "-----END ") == count
+	if count == 0 || !allDecoded {
+		return nil, errors.New("is not valid PEM")
+	}
+	return certificates, nil
+}
 
 // block is a certificate or a private key in a text.
 type block struct {
