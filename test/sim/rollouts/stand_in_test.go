@@ -187,7 +187,7 @@ func TestRestartOfTheHelpersVoterUsesNoStandIn(t *testing.T) {
 				s.wait(time.Until(back))
 				s.bringBack(alder)
 
-				s.always = func() { s.Equal(s.leader().QueueEntry(web.Machine).State == "failed", false) }
+				s.always = func() { s.Equal(s.leader().QueueEntry(web.Machine).LastError, "") }
 				s.wantToken("new", web)
 				s.Equal(s.helperRuns(spare), 0)
 				s.wantQuiet()
@@ -204,7 +204,7 @@ func TestPowerCutOfTheHelpersVoterShowsNoFailure(t *testing.T) {
 				s.alter(func(c *helperCopy) { c.takes = 8 * time.Second }, alder)
 				s.always = func() {
 					s.wantNoHelperProblem()
-					s.Equal(s.leader().QueueEntry(web.Machine).State == "failed", false)
+					s.Equal(s.leader().QueueEntry(web.Machine).LastError, "")
 				}
 
 				if !isRunning {
