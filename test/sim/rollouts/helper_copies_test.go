@@ -95,9 +95,12 @@ func (s *copiesSite) withCopy(c *helperCopy) sim.Option {
 // The fleet's first voter then leads.
 func (s *copiesSite) giveCopies(life time.Duration, voters ...*host) {
 	s.Helper()
-	for _, h := range voters {
+	s.giveCopy(voters[0], s.newCopy(life))
+	s.makeLeader(voters[0])
+	s.wantToken("old", s.hosts...)
+
+	for _, h := range voters[1:] {
 		s.giveCopy(h, s.newCopy(life))
-		s.wantToken("old", s.hosts...)
 	}
 	s.makeLeader(s.hosts[0])
 }

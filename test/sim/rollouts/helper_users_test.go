@@ -137,7 +137,7 @@ func TestHelperThatHandsOutAddressesGivesEachOnlyOnce(t *testing.T) {
 	runWithSpare(t, 0, func(s *copiesSite, alder, spare, _ *host) {
 		s.alter(func(c *helperCopy) {
 			used := map[string]string{}
-			c.takes = time.Second
+			c.takes = 3 * time.Second
 			c.amend = func(input helper.Input, answer *helper.Answer) {
 				if used[input.Identity] == "" {
 					used[input.Identity] = fmt.Sprint("10.8.0.", len(used)+1)

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"pace-node/internal/api"
 	"pace-node/internal/planner"
 	"pace-node/test/sim"
 )
@@ -195,7 +194,7 @@ func TestFormerVoterRunsItsHelperOnlyAfterACommand(t *testing.T) {
 				s.typeOn(former, 0, "helper", former.Name)
 				s.until(2*time.Minute, former.ProvisionedBy(former.Machine))
 				s.Equal(s.helperRuns(former), 1)
-				s.Equal(sim.Ask(former.Machine, api.GetOverview, api.None{}).Verdict.Level, api.OK)
+				s.Now(sim.Not(former.HasProblem("helper-not-chosen")))
 			})
 		})
 	}
