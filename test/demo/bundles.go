@@ -63,8 +63,7 @@ func (d *demo) pushBroken() {
 
 func (d *demo) pushFixed() {
 	d.pushPage(goodPage, 0)
-	d.await("the fleet to be healthy", func() bool { return d.pacectl(d.leader, nil, nil, "status", "--check") == 0 })
-	d.show(d.leader, 0, "status", "--check")
+	d.showHealthy()
 }
 
 // pushPage pushes a page. Afterwards every machine must serve the good one.

@@ -25,7 +25,7 @@ else
 fi
 `
 
-// withHelper is the flag for each machine that may become the leader.
+// withHelper is the flag for each future voter. The fleet uses alder's helper, and the others are spare copies.
 const withHelper = "--provision-helper=./helper.sh"
 
 var (
@@ -138,14 +138,34 @@ func (d *demo) killLeader() {
 func (d *demo) addMachine() {
 	d.start("dogwood")
 	d.approve("dogwood")
+	fmt.Println("The fleet waits up to 10 seconds for the helper on alder, in case alder is only restarting.")
 	d.awaitQueue("dogwood", queue.StateConfirmed)
 	d.show(d.leader, 0, "queue")
 	d.startServices("dogwood")
 	d.showPages(firstPage, "dogwood")
+}
 
+// chooseHelper ends the warning that the stand-in has caused. It chooses alder, so dogwood needs a new answer.
+func (d *demo) chooseHelper() {
 	d.start("alder", withHelper)
 	d.awaitMode("alder", formation.Voter)
-	fmt.Println("alder is back in the fleet.")
+	d.await("the helper on alder", func() bool {
+		helper := query[api.HelperStatus](d, d.leader, "helper")
+		return helper.Voter != nil && helper.HasCopy(helper.Voter.ID)
+	})
+	d.require(query[api.HelperStatus](d, d.leader, "helper").Doubt != "", "the stand-in has caused no warning")
+	d.show(d.leader, 0, "helper")
+
+	fmt.Println("Here all copies read one file. Real voters each have their own, and only you know which is current.")
+	d.show(d.leader, 0, "helper", "alder")
+	d.show(d.leader, 0, "apply", "outdated")
+	d.showHealthy()
+}
+
+// showHealthy waits until the fleet has no warning, and shows that.
+func (d *demo) showHealthy() {
+	d.await("the fleet to be healthy", func() bool { return d.pacectl(d.leader, nil, nil, "status", "--check") == 0 })
+	d.show(d.leader, 0, "status", "--check")
 }
 
 // listRooms writes the file that the helper reads.
