@@ -55,6 +55,9 @@ function describe({ did, detail = '', subject = '', name, count = 1, machines = 
     case 'skip': return `A stage was skipped: ${detail}`;
     case 'queue-pause': return 'The rollout was paused';
     case 'queue-resume': return 'The rollout was resumed';
+    case 'helper': return <>The fleet now uses the helper on {who}</>;
+    case 'helper-ended': return 'The fleet now uses no helper';
+    case 'helper-accepted': return <>The machines' values were accepted as those of the helper on {who}</>;
     case 'invite': return 'An invite was created';
     case 'revoke-invite': return 'An invite was revoked';
     case 'set-auto-approve': return `Automatic approval: ${detail}`;

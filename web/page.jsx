@@ -83,6 +83,7 @@ function Page() {
             {count(fleet.summary.machines, 'machine')}, {number(fleet.summary.online)} online
             {unknown > 0 && `, ${number(unknown)} unknown`}. {count(fleet.node.voters, 'voter')}
             {fleet.leader && `, led by ${nameOf(fleet.leader)}`}.
+            {!fleet.queue && ` ${fleet.helper}`}
           </p>
         </div>
         <Session />

@@ -7,6 +7,7 @@ import { store } from './store.js';
 const states = [
   { state: 'backing off', label: 'failed', colour: 'bad' },
   { state: 'deferred', label: 'deferred', colour: 'warn' },
+  { state: 'outdated', label: 'outdated', colour: 'warn' },
   { state: 'running', label: 'running', colour: 'accent' },
   { state: 'waiting', label: 'waiting' },
   { state: 'delayed', label: 'delayed' },
@@ -24,13 +25,17 @@ function Expiry({ entry: { certificate_expires: expires } }) {
 
 const Name = ({ entry }) => <MachineLink machine={{ id: entry.id, name: nameOf(entry) }} />;
 
+function reasonOf({ state, stage, attempt, why, outdated }) {
+  if (state === 'running') return `step ${stage}, attempt ${attempt + 1}`; // attempt counts finished tries
+  return state === 'confirmed' ? outdated : why;
+}
+
 function Entry({ entry }) {
-  const { state, stage, attempt, why, due_ms: due } = entry;
-  const reason = state === 'running' ? `step ${stage}, attempt ${attempt + 1}` : why; // attempt counts finished tries
+  const { due_ms: due } = entry;
   return (
     <>
       <Reason>
-        <Name entry={entry} />: {sentence(reason ?? 'no reason is known')}
+        <Name entry={entry} />: {sentence(reasonOf(entry) ?? 'no reason is known')}
         {due >= 1000 && ` Next retry in ${duration(due)}.`}
       </Reason>
       {entry.certificate_expires && <p class="small muted">Its <Expiry entry={entry} />.</p>}
@@ -60,13 +65,16 @@ const Group = ({ group: { state, label, colour, count, first } }) => (
 );
 
 export function Queue() {
-  const { queue } = store.fleet;
+  const { queue, helper, paused } = store.fleet;
   if (!queue) return null;
   const groups = states.map((known) => ({ ...known, ...queue.states[known.state] })).filter((group) => group.count);
   return (
     <Section id="queue" title="Queue">
       <div class="card rollout">
-        {queue.paused && <Reason colour="warn"><strong>Paused:</strong> {sentence(queue.paused)}</Reason>}
+        {helper && <p class="small">{helper}</p>}
+        {queue.paused && (
+          <Reason colour="warn"><strong>{paused ? 'Paused' : 'Stopped'}:</strong> {sentence(queue.paused)}</Reason>
+        )}
         {groups.length === 0 && <p>The queue is empty.</p>}
         {groups.map((group) => <Group key={group.state} group={group} />)}
       </div>

@@ -25,7 +25,7 @@ const hiddenQueueLife = 10 * time.Second
 // are also in the list of machines. It has neither the helper's answers nor the output of scripts.
 type queueSummary struct {
 	Paused string                 `json:"paused,omitempty"` // why the queue is paused
-	States map[string]*queueGroup `json:"states"`           // by the name of a queue.State
+	States map[string]*queueGroup `json:"states"`           // by the name of a queue.State, or "outdated"
 }
 
 // queueGroup is the machines in one state.
@@ -55,10 +55,14 @@ func (p *Page) buildQueue(ctx context.Context) (summary []byte, life time.Durati
 
 	states := map[string]*queueGroup{}
 	for _, entry := range list.Entries {
-		group := states[entry.State.String()]
+		state := entry.State.String()
+		if entry.IsOutdated() {
+			state = "outdated"
+		}
+		group := states[state]
 		if group == nil {
 			group = &queueGroup{}
-			states[entry.State.String()] = group
+			states[state] = group
 		}
 		group.Count++
 		if len(group.First) < shownPerState {

@@ -179,6 +179,8 @@ func newExampleFleet() *exampleFleet {
 		"cpus": "8", "memory": "15.6 GiB", "disk-free": "0% (0 GiB)", "model": "PowerEdge R350",
 	}
 	f.fleet.Leader = &api.Machine{ID: exampleID("core-1"), Name: "core-1"}
+	f.fleet.LeaderClockMS = time.Now().UnixMilli()
+	f.fleet.Helper = &api.HelperStatus{Voter: f.fleet.Leader, Copies: []api.Machine{*f.fleet.Leader}}
 	f.fleet.Rollout = exampleRollout()
 	for i, name := range strings.Fields(`app-1 app-2 app-3 app-4 build-1 build-2 build-3 build-4 core-1 core-2 core-3
 		db-1 db-2 desk-1 desk-2 desk-3 desk-4 desk-5 desk-6 web-1 web-2 web-3 web-4 web-5`) {
@@ -186,7 +188,7 @@ func newExampleFleet() *exampleFleet {
 		m := api.MemberStatus{
 			ID: exampleID(name), Key: exampleKey(byte(i)), Name: name, Role: "learner",
 			Status: api.Online, Configuration: planner.UpToDate, Push: 43, Target: 43, Version: "1.4.2",
-			System:   "Debian 12",
+			System: "Debian 12", ValuesFrom: "core-1",
 			Platform: "linux/amd64", Endpoints: wire.Endpoints{Fleet: fmt.Sprintf("10.20.1.%d:6674", 31+i)},
 			Labels: map[string]string{"role": role, "env": "prod"},
 		}
@@ -255,6 +257,26 @@ func (f *exampleFleet) finish() {
 		m := &f.fleet.Members[i]
 		m.Configuration, m.Status, m.Push = planner.UpToDate, api.Online, m.Target
 		m.ConfigurationMS, m.Hold = 0, nil
+	}
+}
+
+// addOldValues lets core-2 stand in for core-1, and gives two machines old values.
+func (f *exampleFleet) addOldValues() {
+	standIn := []api.Machine{{ID: exampleID("core-2"), Name: "core-2"}}
+	f.fleet.Helper.Copies, f.fleet.Helper.StandIns = standIn, standIn
+	f.fleet.Helper.Doubt = "The copy of the helper on core-2 has stood in for core-1, and has given first or other " +
+		"values to web-1. Either copy may be the old one. Choose the voter whose helper and data are right"
+	f.audit.Entries = append(f.audit.Entries,
+		api.AuditEntry{At: minutesAgo(2), Did: "helper-accepted", Subject: exampleID("core-1"), Name: "core-1"})
+
+	const why = "its values are for its former name"
+	for i := range f.queue.Entries {
+		if entry := &f.queue.Entries[i]; entry.Name == "web-1" || entry.Name == "web-2" {
+			entry.Outdated = why
+			m := f.machine(entry.Name)
+			m.Configuration, m.ConfigurationError = planner.Outdated, why
+			m.ValuesFrom, m.ValuesOutdated = "core-2", why
+		}
 	}
 }
 
