@@ -148,6 +148,15 @@ func TestCertificateIsDeliveredOnceItIsValid(t *testing.T) {
 		s.Equal(isValid("ssl/certificate.pem"), true)
 		s.Equal(signed(), before+1)
 
+		// An answer that waits keeps no worker, so both machines wait at the same time.
+		s.restart(s.hosts[0], s.withHelper, func(c *node.Config) {
+			c.RunHelper = s.editedAnswer
+			c.Settings.Provision.Workers = 1
+		})
+		start := time.Now()
+		s.wantExit(s.pacectl("apply", "--all"), 0)
+		s.Equal(time.Since(start) < time.Minute, true)
+
 		s.rollOut(s.web)
 		s.always = func() { s.Equal(s.verdict().Level, api.OK) }
 		s.keepServing(2*lifetime, s.hosts...)
