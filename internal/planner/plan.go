@@ -416,7 +416,8 @@ func isApplyCommand(part fleet.Part) bool { return part.Kind == fleet.OfApply }
 
 // helperIsSlow reports whether other machines should go ahead of m, which lacks the helper's files.
 func (p *Plan) helperIsSlow(m *machine) bool {
-	if delivery := m.delivery(); delivery == queue.StateBackingOff || delivery == queue.StateDeferred {
+	delivery := m.delivery()
+	if delivery == queue.StateBackingOff || delivery == queue.StateDeferred || !p.observed.HelperUsable {
 		return true
 	}
 

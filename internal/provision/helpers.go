@@ -167,7 +167,8 @@ func (h *Helpers) Usable() bool {
 		return h.Own().Usable && recorded.Vacancy != fleet.HelperLeftOver
 	}
 	isAble, isAwaited := h.stateOf(view, recorded.Voter)
-	return isAble || isAwaited || len(h.copies(view)) > 0
+	mayReturn := isAwaited && !h.hasRefused(recorded.Voter)
+	return isAble || mayReturn || len(h.copies(view)) > 0
 }
 
 // votersFor returns the voters that may answer for m now, in order. It returns none while the right voter is awaited.
@@ -232,6 +233,12 @@ func (h *Helpers) stateOf(view *fleet.View, id string) (isAble, isAwaited bool) 
 		h.unableSince[id] = time.Now()
 	}
 	return false, time.Since(h.unableSince[id]) < standInAfter && isVoter(view, id)
+}
+
+// hasRefused reports whether a machine is online, and has announced that it has no helper that can be used.
+func (h *Helpers) hasRefused(id string) bool {
+	offer, known := h.offerOf(id)
+	return known && !offer.Usable && h.isOnline(id)
 }
 
 // hasNone reports whether a machine is online, and has announced that it has no helper, not even a broken one.

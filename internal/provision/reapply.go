@@ -48,6 +48,9 @@ func (l *leader) recheckHelper(ctx context.Context) {
 		return
 	}
 	voter := cmp.Or(l.node.View().Helper().Voter, l.node.ID())
+	if !l.helpers.isOnline(voter) {
+		return
+	}
 	if current, err := l.readHelper(ctx, voter); err == nil && voter != l.node.ID() {
 		l.helpers.noteAnnouncement(voter, wire.Announce{Provisions: true, HelperVersion: current.Version})
 		l.Changed()

@@ -85,7 +85,7 @@ func (s *site) useHelper() (file string) {
 }
 
 func TestCommandDoesNotReportTheErrorThatItFixes(t *testing.T) {
-	// Each case has its own fleet. After a minute, the leader would notice an invalid answer and stop provisioning.
+	// Each case has its own fleet, because its link stays slow.
 	onSlowLink := func(name string, test func(s *site, birch *host, answer string)) {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, 1, func(s *site) {
@@ -115,7 +115,8 @@ func TestCommandDoesNotReportTheErrorThatItFixes(t *testing.T) {
 				// No retry may come before the command. It would fill the link, and the next query would time out.
 				s.until(patience, func() bool {
 					due := s.leader().QueueEntry(birch.Machine).DueMS
-					return due != nil && *due > (8*time.Second).Milliseconds()
+					isPaused := s.leader().Reports("provisioning-paused")() // after an invalid default answer
+					return isPaused || due != nil && *due > (8*time.Second).Milliseconds()
 				})
 				s.WriteFile(answer, helperAnswer)
 				s.wantExit(start(s, birch, "b"), 0)
