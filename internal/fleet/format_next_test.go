@@ -14,13 +14,13 @@ func TestNextFormatWaitsForEveryMember(t *testing.T) {
 	equal(t, errors.Is(err, ErrFormatHeldBack), true)
 	equal(t, s.View().OutdatedMember(), id(1))
 
-	must(t, s, cmd(Announce{ID: id(1), Format: 2}))
+	must(t, s, cmd(Announce{ID: id(1), Format: Format}))
 	_, err = next.EncodeFor(s.View().WriteFormat())
 	equal(t, err, nil)
 	equal(t, snapshotFormat(), 1)
 
 	must(t, s, next)
-	equal(t, snapshotFormat(), 2)
+	equal(t, snapshotFormat(), Format)
 	refused(t, restore(t, s.Snapshot()), admit(2))
 }
 
@@ -33,7 +33,7 @@ func TestNextFormatReadsItsNewField(t *testing.T) {
 }
 
 func TestNextFormatChangesARuleOnlyOnceEveryMemberCanFollow(t *testing.T) {
-	changedRules["audit"] = 2
+	changedRules["audit"] = Format
 	defer delete(changedRules, "audit")
 	s := newFleet(t, RoleLearner)
 	formatAfter := func(payload Payload) int {
@@ -45,7 +45,7 @@ func TestNextFormatChangesARuleOnlyOnceEveryMemberCanFollow(t *testing.T) {
 	}
 
 	equal(t, formatAfter(Audit{What: "run"}), 1)
-	must(t, s, cmd(Announce{ID: id(1), Format: 2}))
+	must(t, s, cmd(Announce{ID: id(1), Format: Format}))
 	equal(t, formatAfter(SetHold{ID: id(1)}), 1) // The upgrade can still be rolled back.
-	equal(t, formatAfter(Audit{What: "run"}), 2)
+	equal(t, formatAfter(Audit{What: "run"}), Format)
 }

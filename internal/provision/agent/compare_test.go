@@ -68,7 +68,7 @@ func TestRenewalIsTheSameAnswer(t *testing.T) {
 		"in JSON":         func() { put("tls.json", string(must(json.Marshal(b.Certificate)))) },
 		"CRLF":            func() { put("copy", strings.ReplaceAll(b.Certificate, "\n", []string{"\n", "\r\n"}[run])) },
 		"on one line":     func() { put("copy", strings.ReplaceAll(b.Certificate, "\n", "")) },
-		"described":       func() { b.Certificate = fmt.Sprintf("Certificate:\n    Serial: %d\n", run) + b.Certificate },
+		"described":       func() { b.Certificate = fmt.Sprintf("Certificate:\n  Serial: %d\n", run) + b.Certificate },
 		"order of names":  func() { b.Certificate = ca.sign(m.requestedKey(), fmt.Sprint(run), fmt.Sprint(1-run)) },
 		"helper's key":    func() { b.Certificate, b.Key = ca.pair("m"); put("both", b.Key+b.Certificate) },
 		"second pair":     func() { c, key := ca.pair("db"); put("db.crt", c); put("db.key", key) },

@@ -103,7 +103,7 @@ func publicText(s *sim.Sim, m, subject *sim.Machine) string {
 	text += string(sim.JSON([]any{
 		m.Status(), m.Fleet(), sim.Ask(m, api.GetOverview, none), sim.Ask(m, api.GetAudit, none), m.QueueList(),
 	}))
-	for _, r := range []api.Request{api.ShowQueue.With(machine), api.TryHelper.With(machine)} {
+	for _, r := range []api.Request{api.ShowQueue.With(machine), api.TryHelper.With(api.HelperTrial{ID: machine.ID})} {
 		doc, err := m.API().Operate(s.Context(), server.Peer{}, r.Method, r.Payload)
 		text += fmt.Sprint(string(doc), err)
 	}

@@ -36,7 +36,7 @@ func TestNextLeaderFinishesTheQueue_Race(t *testing.T) {
 		leader := s.Leader(b, c)
 		for _, m := range s.Machines[1:] {
 			s.Within(40*time.Second, m.LedBy(leader))
-			s.Within(4*time.Second, m.ProvisionedBy(leader))
+			s.Within(20*time.Second, m.ProvisionedBy(leader)) // The helper was on a, so a spare copy must stand in.
 		}
 	})
 }

@@ -94,6 +94,8 @@ var commandRows = []commandRow{
 	{line: "apply m01 m03", prepare: (*drill).pushOnce, voterOff: exitVotersWait,
 		done: func(s *drill) bool { return len(s.runsOf(v1.name)) > len(s.hosts) }},
 	{line: "label m01 role=db $SIGN", done: func(s *drill) bool { return s.status(s.hosts[1]).Labels["role"] == "db" }},
+	{line: "helper m01", prepare: (*drill).addHelpers,
+		done: func(s *drill) bool { return s.lead().View().Helper().Voter == s.hosts[1].ID() }},
 	{line: "hold m01", done: (*drill).isHeld},
 	{line: "release m01", prepare: (*drill).holdTarget, done: not((*drill).isHeld)},
 	{line: "secret set password --to=$ID $SIGN", done: (*drill).hasSecret},
@@ -291,6 +293,13 @@ func (s *drill) pauseAfterStop() {
 }
 
 func (s *drill) holdTarget() { s.do(api.Hold, s.hosts[1]) }
+
+func (s *drill) addHelpers() {
+	for _, h := range []*host{s.hosts[2], s.hosts[1]} {
+		h.Restart(h.configure, sim.Provisioner)
+		s.until(patience, h.ProvisionedBy(s.hosts[0].Machine))
+	}
+}
 
 func (s *drill) setSecret() { s.wantExit(s.startSecret("value", "--to="+s.words["ID"]), 0) }
 

@@ -424,7 +424,8 @@ func (s *copiesSite) wantOutdated(hosts ...*host) {
 	for _, h := range hosts {
 		for start := time.Now(); s.status(h).Configuration != planner.Outdated; s.wait(time.Second) {
 			if time.Since(start) > noticeTime {
-				s.Fatalf("%s is %q, want it outdated; the status has %+v", h.Name, s.status(h).Configuration, s.verdict())
+				s.Fatalf("%s is %q, want it outdated; the status has %+v",
+					h.Name, s.status(h).Configuration, s.verdict())
 			}
 		}
 		s.Equal(s.status(h).ConfigurationError != "", true)

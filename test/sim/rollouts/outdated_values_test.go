@@ -43,7 +43,7 @@ func TestVersionCoversTheCommandAndItsPrograms(t *testing.T) {
 			s.copies[voter].arguments += " --site=oslo"
 			s.giveCopy(voter, s.copies[voter])
 		},
-		"a program in an argument": func(s *copiesSite, _ *host, program string) { s.WriteFile(program, "\x00build 22") },
+		"a named program": func(s *copiesSite, _ *host, program string) { s.WriteFile(program, "\x00build 22") },
 		"the script, while the voter is off": func(s *copiesSite, voter *host, _ string) {
 			voter.Stop()
 			s.editScript("port 8080", voter)

@@ -51,7 +51,9 @@ func TestSecondCertificateIsRenewedInTime(t *testing.T) {
 					s.until(time.Until(last.NotAfter), func() bool { return !s.peerCertificate(birch).Equal(last) })
 					s.wait(noticeTime)
 					s.Equal(time.Now().Before(last.NotAfter), true)
-					s.locked(func() { s.Equal(installed == "" || installed == answerFile(birch, "files/peer.pem"), true) })
+					s.locked(func() {
+						s.Equal(installed == "" || installed == answerFile(birch, "files/peer.pem"), true)
+					})
 				}
 				s.Equal(s.helperRuns(alder, birch), 1+3)
 			})
