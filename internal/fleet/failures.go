@@ -273,7 +273,7 @@ func (r *Rollout) reachesLimit(family Change) bool {
 }
 
 // endStop is called when failures end. It marks the helper's answer as outdated for each machine that has waited
-// because of those failures, so the leader runs the helper again before the machine starts.
+// because of those failures, so the leader asks the helper again before the machine starts.
 // fix has the changes that go on in place of the failed ones, if any.
 //
 // No canary tests the helper's answer, so the answer may be the cause. Say alder failed as a canary, and succeeded once

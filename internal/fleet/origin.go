@@ -24,7 +24,7 @@ func (a Answer) check() *refusal {
 	return cmp.Or(a.helper().check(), checkText("name", a.Name, MaxName))
 }
 
-// ValuesOrigin says whose values a machine counts as having. It is zero until the machine has values from a recorded helper.
+// ValuesOrigin says whose values a machine counts as having. It is zero until it has values from a recorded helper.
 // It differs from the last Answer if a stand-in has changed nothing, or an operator has accepted the values since.
 type ValuesOrigin struct {
 	Voter   string // as in Helper

@@ -74,7 +74,7 @@ func (tx *transaction) skipReady(m *Member, c Change, now bool) {
 	}
 }
 
-// expireAnswer marks the helper's last answer for m as outdated, so the leader runs the helper again before m's next
+// expireAnswer marks the helper's last answer for m as outdated, so the leader asks the helper again before m's next
 // attempt. The fleet must have a rollout.
 func (tx *transaction) expireAnswer(m *Member) {
 	m.Deployment.AnswerExpired = tx.Revision()

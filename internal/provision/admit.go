@@ -26,7 +26,7 @@ func (l *leader) discover() {
 		if !paused {
 			next = time.After(l.cfg.Options.Interval)
 			l.round()
-		} else if l.helpers.Usable() { // Without a helper, the queue counts as paused too. That is normal, so do not log it.
+		} else if l.helpers.Usable() { // A queue without a helper is paused too, but that is normal.
 			l.log.Info("paused", "Skipping discovery, because provisioning is paused", "event", "discovery-skipped")
 		}
 		if !l.wakeRound.Wait(l.termCtx, next) {

@@ -217,5 +217,6 @@ func (l *leader) checkNoHelperOnline(view *fleet.View) error {
 	if names == "" {
 		return nil
 	}
-	return api.Refuse("the fleet still has a helper, on "+names, "On "+names+", run: "+suggest.Command(suggest.RemoveHelper))
+	return api.Refuse("the fleet still has a helper, on "+names,
+		"On "+names+", run: "+suggest.Command(suggest.RemoveHelper))
 }

@@ -156,7 +156,8 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 		}
 		if survey.Paused {
 			t.Line("\nIf the old voters had a helper, set it on the new voter before you push.")
-			t.Line("%s", s.Hint("Without it, no machine gets new values or certificates. To check, run: pacectl helper"))
+			t.Line("Without it, no machine gets new values or certificates. To check, run: %s",
+				s.Hint("pacectl helper"))
 			t.Line("Invites from before the recovery no longer work. Replace them, also in your images.")
 			t.Line("%s", s.Hint("The rollout is paused. Check the machines, secrets and labels. "+
 				"Then run: pacectl rollout resume"))

@@ -1,5 +1,5 @@
 // Package agent is a machine's side of provisioning. It reports whether the machine needs a configuration, and runs the
-// steps that the leader sends. Here, a configuration is the files and settings that the leader's helper program
+// steps that the leader sends. Here, a configuration is the files and settings that the fleet's helper program
 // returned for this machine. It is never executed.
 //
 // Each step must present a lease, which is a fencing token from the machine's answer to Query. The machine replaces
@@ -257,7 +257,7 @@ func (a *Agent) step(ctx context.Context, name, lease string, work func(fleetID 
 	return nil
 }
 
-// Inventory describes this machine to the leader's helper.
+// Inventory describes this machine to the fleet's helper.
 func (a *Agent) Inventory(ctx context.Context, s api.Step[api.None]) (inventory json.RawMessage, err error) {
 	err = a.step(ctx, api.OrderInventory.Name(), s.Lease, func(string) (err error) {
 		inventory, err = json.Marshal(a.inventory())
@@ -266,7 +266,7 @@ func (a *Agent) Inventory(ctx context.Context, s api.Step[api.None]) (inventory 
 	return inventory, err
 }
 
-// RequestCertificate returns a certificate request, for the leader's helper to sign.
+// RequestCertificate returns a certificate request, for the fleet's helper to sign.
 func (a *Agent) RequestCertificate(ctx context.Context, s api.Step[api.None]) (answer wire.CSRAnswer, err error) {
 	err = a.step(ctx, api.OrderCSR.Name(), s.Lease, func(string) (err error) {
 		answer, err = a.store.certificateRequest(a.node.ID())
@@ -275,7 +275,7 @@ func (a *Agent) RequestCertificate(ctx context.Context, s api.Step[api.None]) (a
 	return answer, err
 }
 
-// Shutdown stops this node, because the leader's helper has asked for that.
+// Shutdown stops this node, because the fleet's helper has asked for that.
 func (a *Agent) Shutdown(ctx context.Context, s api.Step[wire.ShutdownBody]) (api.None, error) {
 	return api.None{}, a.step(ctx, api.OrderShutdown.Name(), s.Lease, func(string) error {
 		a.cfg.Shutdown(s.Body.Msg)

@@ -16,7 +16,7 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// Names in the agent's folder. A configuration is the files that the leader's helper program has returned for this
+// Names in the agent's folder. A configuration is the files that the fleet's helper program has returned for this
 // machine. A new configuration is written to staging. A swap then renames current to previous, and staging to current.
 // Finally it deletes previous, which may have a key or a password that the helper has withdrawn.
 const (
