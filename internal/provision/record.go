@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/queue"
 )
 
@@ -104,7 +105,27 @@ func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	case len(copies) > 0:
 		return fleet.Helper{Voter: copies[0]}, true
 	}
-	return fleet.Helper{Vacancy: fleet.HelperLost}, view.HasLostHelper()
+	isLost := view.HasLostHelper() || (recorded == fleet.Helper{} && l.hasForgottenValues(view))
+	return fleet.Helper{Vacancy: fleet.HelperLost}, isLost
+}
+
+// noteForgottenValues remembers if a machine has values that a recovery has forgotten, as with a backup from before
+// the fleet's first helper. It reports whether that is news.
+func (s *Service) noteForgottenValues(id string, status wire.QueryAnswer) (isNew bool) {
+	view := s.node.View()
+	m, _ := view.Member(id)
+	hasValues := status.ConfigDigest != "" && !status.Wants && !status.Exempt // Wants rules out another fleet's.
+	if !view.RecoveredSincePush() || !hasValues || m.Provision.ConfigDigest != "" || s.hasForgottenValues(view) {
+		return false
+	}
+	s.forgottenIn.Store(new(view.Recovery()))
+	return true
+}
+
+// hasForgottenValues reports whether noteForgottenValues has found a machine since the latest recovery.
+func (s *Service) hasForgottenValues(view *fleet.View) bool {
+	recovery := s.forgottenIn.Load()
+	return recovery != nil && recovery.ID == view.Recovery().ID
 }
 
 // hasLeftOverHelper reports whether this node has founded a fleet with the helper and the values of another fleet.

@@ -209,3 +209,31 @@ func TestFormerVoterRunsItsHelperInAFleetThatItJoins(t *testing.T) {
 		s.Now(sim.Not(former.HasProblem("helper-not-chosen")))
 	})
 }
+
+func TestRestoreFromBeforeTheHelperWarnsOfValues(t *testing.T) {
+	for name, end := range map[string]func(s *copiesSite, alder *host){
+		"the helper is set":   func(s *copiesSite, alder *host) { s.giveCopy(alder, s.newCopy(0)) },
+		"no helper is needed": func(s *copiesSite, _ *host) { s.ctl("helper", "none") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAndWithoutBundle(t, 1, 1, func(s *copiesSite, start func()) {
+				alder, web := s.hosts[0], s.hosts[1]
+				start()
+				backup := alder.Backup()
+				s.giveCopies(0, alder)
+				alder.Stop()
+				alder.Start(alder.configure) // The new machine has no helper.
+				s.restore(backup, web)
+				s.resume()
+				s.wait(noticeTime) // The pause has a warning of the same kind.
+				s.wantWarning("provisioning-paused")
+				s.Contains(s.ctl("status"), "helper none")
+
+				end(s, alder)
+				s.restart(web)
+				s.wait(noticeTime)
+				s.wantNoHelperProblem()
+			})
+		})
+	}
+}
