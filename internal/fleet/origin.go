@@ -89,7 +89,9 @@ func (tx *transaction) noteOrigin(m *Member, before Answer) {
 	origin.Name = answer.Name
 	origin.Rescued = answer.Rescued
 	origin.Expired = answer.Expired
-	origin.Missed = false
+	if answer.Changed || answer.Asked || answer.Voter == tx.HelperVoterFor(m) { // A stand-in may lack the new data.
+		origin.Missed = false
+	}
 }
 
 // HelperVoterFor returns the id of the voter whose helper should answer for m, or "" if the fleet records none.

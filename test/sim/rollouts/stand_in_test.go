@@ -283,3 +283,21 @@ func TestStatusWarnsOfASpareCopyWithAnotherScript(t *testing.T) {
 		s.wantQuiet()
 	})
 }
+
+func TestRenewalByAStandInDoesNotHideAMissedApply(t *testing.T) {
+	runWithSpare(t, shortLife, func(s *copiesSite, alder, _, web *host) {
+		s.ctl("hold", web.Name)
+		s.setToken("new", alder)
+		s.ctl("apply", "--all")
+		s.ctl("release", web.Name)
+
+		s.lose(alder)
+		s.wantRenewal(web)
+		s.wait(5 * time.Second)
+		s.Equal(storedSetting(web, "token"), "old")
+		s.wantOutdated(web)
+
+		s.ctl("apply", web.Name) // The command ends the warning, whoever answers.
+		s.wantNotOutdated(web)
+	})
+}
