@@ -83,11 +83,13 @@ func IsRetrying(record fleet.Provision) bool { return record.Attempts > 0 && !Wa
 const deferralGrace = 5 * time.Minute
 
 // IsDeferredTooLong reports whether the helper keeps deferring a machine that has no answer for its present labels,
-// or for an apply command. Some helpers report every error as a deferral. now is in Unix seconds.
+// for an apply command, or for the renewal of a further certificate. Some helpers report every error as a deferral.
+// now is in Unix seconds.
 func IsDeferredTooLong(m *fleet.Member, now int64) bool {
 	record := m.Provision
-	wasAsked := record.Asked && m.Deployment.Upgrade == "" // An upgrade may wait for the night.
-	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision || wasAsked
+	isWanted := record.Asked || record.OtherCertificate.IsOverdue(now)
+	isLate := isWanted && m.Deployment.Upgrade == "" // An upgrade may wait for the night.
+	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision || isLate
 	return lacksAnswer && StateOf(record) == StateDeferred && now-record.FirstSeen >= int64(deferralGrace.Seconds())
 }
 

@@ -134,3 +134,24 @@ func TestRenewalFollowsARowThatIsRepairedJustBeforeTheEnd(t *testing.T) {
 		})
 	}
 }
+
+func TestStatusWarnsBeforeADeferredSecondCertificateExpires(t *testing.T) {
+	runWithCopies(t, 1, 0, func(s *copiesSite) {
+		alder := s.hosts[0]
+		own := s.newCopy(0)
+		own.amend = func(input helper.Input, answer *helper.Answer) {
+			if !answer.Defer {
+				addAnswerFile(answer, "peer.pem", s.signer.sign(requestedKey(input), "peer.test", time.Hour))
+			}
+		}
+		s.giveCopy(alder, own)
+		s.wantToken("old", alder)
+		s.setToken("", alder)
+
+		time.Sleep(time.Until(s.peerCertificate(alder).NotAfter) - 15*time.Minute)
+		problem := s.wantWarning("helper-deferring", alder)
+		s.setToken("new", alder)
+		s.wantExit(s.follow(problem), 0)
+		s.wantQuiet()
+	})
+}
