@@ -65,6 +65,8 @@ type SetHelper struct {
 	Helper Helper `json:"helper"`
 	// Chosen is set by "pacectl helper VOTER", which ends every doubt about stand-ins.
 	Chosen bool `json:"chosen,omitempty"`
+	// Differs goes with Chosen, if that voter's code is known to differ from the code of the former record.
+	Differs bool `json:"differs,omitempty"`
 	// Accept is set by "pacectl helper --accept". All values then count as those of this version.
 	Accept bool `json:"accept,omitempty"`
 }
@@ -115,7 +117,7 @@ func (c SetHelper) originOf(m *Member, old Helper) ValuesOrigin {
 		origin.accept(m, c.Helper)
 	case c.Chosen && origin.StandIn != "": // The values are outdated now, unless they are from the chosen voter.
 		origin.StandIn = ""
-	case c.Chosen && c.Helper.Voter != old.Voter && origin.helper() == old:
+	case c.Chosen && !c.Differs && c.Helper.Voter != old.Voter && origin.helper() == old:
 		origin.setHelper(c.Helper)
 	}
 

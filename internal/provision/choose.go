@@ -180,6 +180,7 @@ func (l *leader) planChoice(ctx context.Context, r api.HelperChoice) (change fle
 
 	change.Chosen = true
 	change.Helper, err = l.readChosen(ctx, view, r.Voter)
+	change.Differs = l.helpers.areKnownToDiffer(view.Helper(), change.Helper)
 	return change, "The fleet uses the helper on " + l.name(r.Voter) + ".", err
 }
 

@@ -235,6 +235,14 @@ func (h *Helpers) stateOf(view *fleet.View, id string) (isAble, isAwaited bool) 
 	return false, time.Since(h.unableSince[id]) < standInAfter && isVoter(view, id)
 }
 
+// areKnownToDiffer reports whether two voters have announced these versions, with different code.
+func (h *Helpers) areKnownToDiffer(a, b fleet.Helper) bool {
+	first, _ := h.offerOf(a.Voter)
+	second, _ := h.offerOf(b.Voter)
+	areCurrent := first.Version == a.Version && second.Version == b.Version
+	return areCurrent && len(first.Digests.DifferingParts(second.Digests)) > 0
+}
+
 // hasRefused reports whether a machine is online, and has announced that it has no helper that can be used.
 func (h *Helpers) hasRefused(id string) bool {
 	offer, known := h.offerOf(id)

@@ -277,3 +277,18 @@ func TestLargeAnswerArrivesFromAnotherVoter(t *testing.T) {
 		s.Equal(len(answerFile(web, "files/large")), len(text))
 	})
 }
+
+func TestMoveToAnotherScriptMakesMachinesOutdated(t *testing.T) {
+	runWithSpare(t, 0, func(s *copiesSite, alder, spare, web *host) {
+		s.lose(alder)
+		s.editScript("port 8080", alder, spare)
+		s.wait(noticeTime)
+		s.wantNoHelperRun(func() { s.ctl("helper", spare.Name) })
+		s.bringBack(alder)
+		s.wantOutdated(web)
+
+		s.wantExit(s.follow(s.wantWarning("values-outdated")), 0)
+		s.Equal(storedSetting(web, "port"), "8080")
+		s.wantQuiet()
+	})
+}
