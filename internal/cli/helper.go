@@ -85,7 +85,7 @@ func showHelper(s *session.Session) error {
 		case status.Voter == nil:
 			t.Line("These voters have a helper: %s.", names)
 		case len(spares) > 0:
-			t.Line("Spare copies, which stand in while %s is off: %s.", status.Voter.Name, names)
+			t.Line("Spare copies, which stand in if it cannot answer: %s.", names)
 		default:
 			t.Line("No other online voter has a copy, so no machine gets values or renewals while %s is off.",
 				status.Voter.Name)

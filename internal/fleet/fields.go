@@ -138,6 +138,7 @@ func (m *Member) privateFields() []field {
 		{135, &m.Provision.Answer.Asked},
 		{136, &m.Provision.Answer.Rescued},
 		{137, &m.Provision.Answer.Expired},
+		{138, &m.Provision.Answer.Differs},
 		{140, &m.Origin.Voter},
 		{141, &m.Origin.Version},
 		{142, &m.Origin.Name},

@@ -16,6 +16,7 @@ type Answer struct {
 	Asked   bool `json:"asked,omitempty"`   // by "pacectl apply"
 	Rescued bool `json:"rescued,omitempty"` // it is a stand-in's late renewal, for which another helper has failed
 	Expired bool `json:"expired,omitempty"` // it repeats a further certificate that has expired on the machine
+	Differs bool `json:"differs,omitempty"` // it is from a stand-in whose code is known to differ from the fleet's helper
 }
 
 func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }
@@ -37,7 +38,7 @@ type ValuesOrigin struct {
 
 	Rescued bool // as in Answer
 	Expired bool // as in Answer
-	Missed  bool // "pacectl apply" has skipped the machine, because it was held
+	Missed  bool // "pacectl apply" gave it no answer, because it was held or no helper could answer
 }
 
 func (o *ValuesOrigin) helper() Helper { return Helper{Voter: o.Voter, Version: o.Version} }
@@ -83,7 +84,8 @@ func (tx *transaction) noteOrigin(m *Member, before Answer) {
 		origin.StandIn = answer.Voter
 	case answer.Changed || answer.Voter == tx.HelperVoterFor(m):
 		origin.setHelper(answer.helper())
-	case answer.Asked && origin.StandIn == "": // A mere renewal must not hide an edit that the stand-in lacks.
+	case answer.Asked && !answer.Differs && origin.Voter == recorded.Voter:
+		// An equal copy confirms the values. A mere renewal must not do that, because it could hide an edit.
 		origin.setHelper(recorded)
 	}
 	origin.Name = answer.Name
@@ -111,7 +113,7 @@ func (v *View) ValuesFrom(m *Member) string {
 	return ""
 }
 
-// WhyOutdated returns why m's values may be old, or "". "pacectl apply" ends each of these reasons.
+// WhyOutdated returns why m's values may be old, or "". A new answer from the fleet's helper ends each of these reasons.
 // A stand-in's values are not outdated for that reason alone; see ValuesOrigin.StandIn.
 func (v *View) WhyOutdated(m *Member, now int64) string {
 	origin := &m.Origin
@@ -129,12 +131,12 @@ func (v *View) WhyOutdated(m *Member, now int64) string {
 	case origin.Name != m.Name:
 		return "its values are for its former name"
 	case origin.Missed:
-		return "it was held, and has missed the new values of an apply command"
+		return "it has missed the new values of an apply command, because it was held or no helper could answer"
 	}
 	return ""
 }
 
-// MissApply records that "pacectl apply" has skipped a held machine. The helper's data may have changed.
+// MissApply records that "pacectl apply" gave a machine no new answer. The helper's data may have changed.
 type MissApply struct {
 	ID string `json:"id"`
 }

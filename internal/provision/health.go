@@ -82,7 +82,7 @@ func (s *Service) namesOfVoters(view *fleet.View, matches func(id string, offer 
 		}
 	}
 	slices.SortFunc(names, display.CompareNames)
-	return strings.Join(names, " and ")
+	return display.List(names, len(names))
 }
 
 // whereToSetHelper names the voters on which to set a helper, while none can answer.

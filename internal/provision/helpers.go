@@ -131,6 +131,15 @@ func (h *Helpers) noteAnnouncement(id string, a wire.Announce) {
 	delete(h.silent, id)
 }
 
+// noteRepair stores that a voter's helper works again, unless that voter's announcement has arrived first.
+func (h *Helpers) noteRepair(id, version string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.offers[id].Usable {
+		h.offers[id] = Offer{Usable: true, Version: version}
+	}
+}
+
 // setSilent records whether a voter has stopped answering.
 func (h *Helpers) setSilent(id string, silent bool) {
 	h.mu.Lock()

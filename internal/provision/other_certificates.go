@@ -27,8 +27,8 @@ func checkOthers(body wire.ConfigureBody, m *fleet.Member, runsApply bool, now t
 		switch {
 		case !c.NotAfter.After(now):
 			// A list of trusted peers often has old entries. So only one that has ended since its delivery counts,
-			// and "pacectl apply" accepts it.
-			out.expired = !m.Provision.Asked && (last.HasExpired(now.Unix()) || m.Origin.Expired)
+			// until "pacectl helper --accept".
+			out.expired = last.HasExpired(now.Unix()) || m.Origin.Expired
 		case first == nil || c.NotAfter.Before(first.NotAfter):
 			first = c
 		}

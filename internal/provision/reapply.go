@@ -7,7 +7,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/queue"
 )
 
@@ -51,8 +50,8 @@ func (l *leader) recheckHelper(ctx context.Context) {
 	if !l.helpers.isOnline(voter) {
 		return
 	}
-	if current, err := l.readHelper(ctx, voter); err == nil && voter != l.node.ID() {
-		l.helpers.noteAnnouncement(voter, wire.Announce{Provisions: true, HelperVersion: current.Version})
+	if current, err := l.readHelper(ctx, voter); err == nil {
+		l.helpers.noteRepair(voter, current.Version)
 		l.Changed()
 	}
 }
@@ -92,6 +91,8 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyR
 		if _, err := l.reprovision(m.ID); err != nil {
 			return "", err
 		}
+	} else if err := l.noteMissed(ctx, &m); err != nil {
+		return "", err
 	}
 	text := l.name(m.ID) + " will apply its configuration again."
 	if why := m.Deployment.Unable; why != "" {
@@ -103,7 +104,7 @@ func (l *leader) reapply(ctx context.Context, m fleet.Member, request api.ApplyR
 	return text, nil
 }
 
-// noteMissed makes a held machine outdated, because the apply command that skips it may be for changed data.
+// noteMissed makes a machine outdated if an apply command gets it no answer. That command may be for changed data.
 func (l *leader) noteMissed(ctx context.Context, m *fleet.Member) error {
 	if m.Origin.Voter == "" || m.Origin.Missed || l.node.View().Helper().Voter == "" {
 		return nil

@@ -155,7 +155,7 @@ func (l *leader) forgetRemovedHelper() {
 	var ids []string
 	for m := range l.node.View().ReadMembers() {
 		isUnanswered := queue.HasFailed(m.Provision) || queue.LastOutcome(m.Provision) == queue.Deferred
-		if isUnanswered && !m.Provision.Certificate.Exists() {
+		if isUnanswered && !m.Provision.Certificate.Exists() && !m.Provision.OtherCertificate.Exists() {
 			ids = append(ids, m.ID)
 		}
 	}

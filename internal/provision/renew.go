@@ -36,7 +36,7 @@ func (l *leader) queueRenewals() (found bool) {
 	view := l.node.View()
 	brakes := view.RenewalBrakes()
 	for m := range view.Members() {
-		found = found || view.CertificateToRenew(&m).Exists()
+		found = found || view.NextRenewal(&m).Exists()
 
 		// The queue retries a failed job by itself. An exempt machine would only refuse.
 		needsNoRequest := m.Provision.Attempts > 0 || m.Provision.Exempt

@@ -106,8 +106,10 @@ func List(names []string, total int) string {
 		names = append(slices.Clip(names), fmt.Sprint(more, " more"))
 	}
 	last := len(names) - 1
-	text := strings.Join(names[:last], ", ") + " and " + names[last]
-	return strings.TrimPrefix(text, " and ") // A single name needs no "and".
+	if last < 1 {
+		return strings.Join(names, "")
+	}
+	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
 // ShortID returns the start of a fleet's id, which is enough for a person to tell two fleets apart.

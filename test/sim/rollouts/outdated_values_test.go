@@ -239,3 +239,21 @@ func TestStatusWarnsOfAMachineWhoseRowHasVanished(t *testing.T) {
 		s.wantQuiet()
 	})
 }
+
+func TestMachineIsOutdatedIfNoHelperCouldAnswerItsApply(t *testing.T) {
+	runWithCopies(t, 3, 1, func(s *copiesSite) {
+		alder, web := s.hosts[0], s.hosts[3]
+		s.giveCopies(0, alder)
+		s.rollOut(v1)
+		s.setToken("new", alder)
+		s.lose(alder)
+		s.wait(time.Minute)
+		s.wantExit(s.pacectl("apply", web.Name), 1)
+
+		s.bringBack(alder)
+		s.wantOutdated(web)
+		s.ctl("apply", web.Name)
+		s.wantToken("new", web)
+		s.wantQuiet()
+	})
+}

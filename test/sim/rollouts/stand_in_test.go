@@ -301,3 +301,59 @@ func TestRenewalByAStandInDoesNotHideAMissedApply(t *testing.T) {
 		s.wantNotOutdated(web)
 	})
 }
+
+func TestApplyOnAStandInWithTheOldScriptKeepsTheWarning(t *testing.T) {
+	runWithSpare(t, 0, func(s *copiesSite, alder, spare, web *host) {
+		s.editScript("port 8080", alder)
+		s.wantOutdated(web)
+		s.lose(alder)
+		s.wantExit(s.pacectl("apply", web.Name), 1)
+		s.Equal(storedSetting(web, "port"), "80")
+		s.wantOutdated(web)
+
+		// Control: an equal copy ends the warning, even if it changes no value.
+		s.bringBack(alder)
+		s.ctl("apply", "--all")
+		s.editScript("# a comment", alder, spare)
+		s.wantOutdated(web)
+		s.lose(alder)
+		s.ctl("apply", web.Name)
+		s.wantNotOutdated(web)
+	})
+}
+
+func TestRejectedStandInCannotConfirmItsOwnValues(t *testing.T) {
+	runWithSpare(t, 0, func(s *copiesSite, alder, spare, web *host) {
+		s.setToken("stale", spare)
+		s.lose(alder)
+		s.ctl("apply", web.Name)
+		s.bringBack(alder)
+		s.ctl("helper", alder.Name)
+
+		s.lose(alder)
+		s.wantExit(s.pacectl("apply", web.Name), 1)
+		s.Equal(storedSetting(web, "token"), "stale")
+		s.wantOutdated(web)
+	})
+}
+
+func TestStandInCannotAskForAnotherVersionUntilItIsChosen(t *testing.T) {
+	runWithSpare(t, 0, func(s *copiesSite, alder, spare, web *host) {
+		upgrade := func() string {
+			m, _ := s.leader().View().Member(web.ID())
+			return m.Deployment.Upgrade
+		}
+		s.rollOut(v1)
+		s.alter(func(c *helperCopy) {
+			c.amend = func(_ helper.Input, answer *helper.Answer) { answer.Upgrade = "0.0.9" }
+		}, spare)
+		s.lose(alder)
+		s.ctl("apply", web.Name, "--no-wait")
+		s.wait(6 * time.Minute)
+		s.Equal(upgrade(), "")
+		s.wantWarning("helper-deferring", web)
+
+		s.ctl("helper", spare.Name)
+		s.until(2*time.Minute, func() bool { return upgrade() == "0.0.9" })
+	})
+}

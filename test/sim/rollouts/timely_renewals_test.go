@@ -62,7 +62,7 @@ func TestSecondCertificateIsRenewedInTime(t *testing.T) {
 }
 
 func TestPinnedCertificateOfAPeerCausesFewRuns(t *testing.T) {
-	for name, end := range map[string][]string{"apply": {"apply", "--all"}, "accept": {"helper", "--accept"}} {
+	for _, name := range []string{"replace", "accept"} {
 		t.Run(name, func(t *testing.T) {
 			runWithCopies(t, 1, 0, func(s *copiesSite) {
 				alder := s.hosts[0]
@@ -82,7 +82,13 @@ func TestPinnedCertificateOfAPeerCausesFewRuns(t *testing.T) {
 					s.Errorf("the helper has run %d times, and apply %d times", runs, s.applies(alder))
 				}
 
-				s.ctl(end...)
+				s.wantExit(s.pacectl("apply", "--all"), 1) // The certificate is still there.
+				if name == "accept" {
+					s.ctl("helper", "--accept")
+				} else {
+					s.locked(func() { pinned = s.signer.sign(s.signer.key.Public(), "peer.test", time.Hour) })
+					s.ctl("apply", "--all")
+				}
 				s.wantNoHelperRun(func() { s.wait(5 * time.Minute) })
 				s.wantQuiet()
 			})
@@ -153,5 +159,20 @@ func TestStatusWarnsBeforeADeferredSecondCertificateExpires(t *testing.T) {
 		s.setToken("new", alder)
 		s.wantExit(s.follow(problem), 0)
 		s.wantQuiet()
+	})
+}
+
+func TestStatusWarnsOfASecondCertificateAfterTheHelperIsRemoved(t *testing.T) {
+	runWithCopies(t, 1, 0, func(s *copiesSite) {
+		alder := s.hosts[0]
+		own := s.newCopy(0)
+		own.amend = func(input helper.Input, answer *helper.Answer) {
+			addAnswerFile(answer, "peer.pem", s.signer.sign(requestedKey(input), "peer.test", time.Hour))
+		}
+		s.giveCopy(alder, own)
+		s.wantToken("old", alder)
+		s.restart(alder)
+		s.wait(time.Minute)
+		s.wantWarning("provisioning-paused")
 	})
 }
