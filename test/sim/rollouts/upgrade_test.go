@@ -1,0 +1,40 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/planner"
+)
+
+// upgrade restarts h, and makes the fleet believe that h has run a version with the format before this one.
+func (s *site) upgrade(h *host) {
+	h.Stop()
+	m := s.leader().Entry(h.Machine)
+	_, err := s.leader().Propose(s.Context(), fleet.Command{Payload: fleet.Announce{
+		ID: m.ID, Name: m.Name, Platform: m.Platform,
+		Version: m.Version, Format: fleet.Format - 1, Endpoints: m.Endpoints,
+	}})
+	s.Must(err)
+	h.Start()
+}
+
+// A revert installs the previous version again, which could not read a newer format.
+func TestFleetKeepsItsFormatWhileAnUpgradeMayRevert(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		leader, last := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		last.slowDown(time.Minute)
+		s.push(v2)
+		s.Equal(s.waitForStart(v2.name, 1), last)
+
+		s.upgrade(last)
+		s.wait(30 * time.Second)
+		s.Equal(s.status(last).Configuration, planner.Applying)
+		s.Equal(leader.View().WriteFormat(), fleet.Format-1)
+
+		s.wantState(planner.UpToDate, last)
+		s.until(time.Minute, func() bool { return leader.View().WriteFormat() == fleet.Format })
+	})
+}
