@@ -317,12 +317,13 @@ func (r *Restoration) nextSteps() []string {
 		"  2. A backup has no trusted keys. If the fleet has a signing key, add it: pacectl trust FILE.pub",
 		"  3. Start pace-node. If the old voter had a helper, set it with --provision-helper.",
 		"     A backup has no helper. Without one, no machine gets new values or certificates.",
-		"     Then make it the fleet's helper: pacectl helper " + display.Argument(cmp.Or(old.Name, "VOTER")),
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),
 		"     On a machine that trusts no key, also run: sudo pacectl recover --follow=" + key,
 		"     If the fleet has no signing key, run only that, on each other machine.",
-		"  5. Remove the machines that are gone. Nothing rolls out until you run: pacectl rollout resume",
+		"  5. Remove the machines that are gone. If you have set a helper, choose it: pacectl helper " +
+			display.Argument(cmp.Or(old.Name, "VOTER")),
+		"     Nothing rolls out until you run: pacectl rollout resume",
 		"  6. Replace your unused invites, and the pins in your images. They name the old key.",
 		"  7. Promote two other machines, and take a new backup.",
 	}

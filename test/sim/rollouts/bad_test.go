@@ -350,8 +350,8 @@ func TestApplyWaitsForAFailingHelper_Race(t *testing.T) {
 		s.WriteFile(file, "{")
 		learner := s.add()
 		s.push(v1)
-		s.Contains(s.wantState(planner.Blocked, learner), "helper")
 		s.wait(2 * time.Minute)
+		s.Contains(s.wantState(planner.Outdated, learner), "helper")
 		s.Equal(learner.installed(), "")
 
 		s.WriteFile(file, helperAnswer)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/planner"
 	"pace-node/test/sim"
 )
@@ -66,8 +67,9 @@ func TestBundlesWaitAfterTheLastHelperIsLost(t *testing.T) {
 		s.wantState(planner.UpToDate, web)
 		applied := len(s.runsOf(v1.name))
 		fresh := s.add()
-		s.signs(0, "label", web.Name, "rack=7", "--yes", "--no-wait")
+		s.signs(1, "label", web.Name, "rack=7", "--yes")
 		s.wait(time.Minute)
+		s.Equal(s.verdict().Level, api.Warning)
 		for _, attempt := range s.runsOf(v1.name)[applied:] {
 			if attempt.host == fresh || attempt.host == web {
 				s.Errorf("%s has run its bundle without the helper's answer", attempt.host.Name)
