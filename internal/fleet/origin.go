@@ -16,7 +16,7 @@ type Answer struct {
 	Asked   bool `json:"asked,omitempty"`   // by "pacectl apply"
 	Rescued bool `json:"rescued,omitempty"` // it is a stand-in's late renewal, for which another helper has failed
 	Expired bool `json:"expired,omitempty"` // it repeats a further certificate that has expired on the machine
-	Differs bool `json:"differs,omitempty"` // it is from a stand-in whose code is known to differ from the fleet's helper
+	Differs bool `json:"differs,omitempty"` // it is from a stand-in whose code differs from the fleet's helper
 }
 
 func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }
@@ -113,7 +113,7 @@ func (v *View) ValuesFrom(m *Member) string {
 	return ""
 }
 
-// WhyOutdated returns why m's values may be old, or "". A new answer from the fleet's helper ends each of these reasons.
+// WhyOutdated returns why m's values may be old, or "". A good answer from the fleet's helper ends that.
 // A stand-in's values are not outdated for that reason alone; see ValuesOrigin.StandIn.
 func (v *View) WhyOutdated(m *Member, now int64) string {
 	origin := &m.Origin
