@@ -30,7 +30,7 @@ var queueOfThreeVoters = measurement{
 		inTurn(func() { f = r.newQueueFleet(r.size(r.queueLearners, 4)) })
 		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last round.
 
-		for range r.size(3, 1) {
+		for range r.size(7, 1) {
 			inTurn(func() { f.answerAll("queue-leader", f.voters[0]) })
 			inTurn(func() { f.answerAll("queue-other", f.voters[1]) })
 		}
