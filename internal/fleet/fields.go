@@ -139,6 +139,7 @@ func (m *Member) privateFields() []field {
 		{136, &m.Provision.Answer.Rescued},
 		{137, &m.Provision.Answer.Expired},
 		{138, &m.Provision.Answer.Differs},
+		{139, &m.Provision.Answer.ExpiredAt},
 		{140, &m.Origin.Voter},
 		{141, &m.Origin.Version},
 		{142, &m.Origin.Name},

@@ -17,6 +17,8 @@ type Answer struct {
 	Rescued bool `json:"rescued,omitempty"` // it is a stand-in's late renewal, for which another helper has failed
 	Expired bool `json:"expired,omitempty"` // it repeats a further certificate that has expired on the machine
 	Differs bool `json:"differs,omitempty"` // it is from a stand-in whose code differs from the fleet's helper
+
+	ExpiredAt int64 `json:"expired_at,omitempty"` // goes with Expired: when that certificate ended, in Unix seconds
 }
 
 func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }

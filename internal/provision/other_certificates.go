@@ -4,6 +4,7 @@ package provision
 // The helper may not renew such a certificate at all, as with a peer's. So no answer is refused because of one.
 
 import (
+	"cmp"
 	"crypto/x509"
 	"time"
 
@@ -13,22 +14,30 @@ import (
 
 // others describes the further certificates in an answer.
 type others struct {
-	next    fleet.Certificate // the next one to expire, and when to ask the helper again; zero if there is none
-	gains   bool              // next ends later than the one in the last answer
-	expired bool              // the answer repeats one that has expired on the machine
+	next  fleet.Certificate // the next one to expire, and when to ask the helper again; zero if there is none
+	gains bool              // next ends later than the one in the last answer
+
+	expiredAt int64 // the end of the first one that has expired on the machine, and that the answer repeats; or 0
 }
 
 // checkOthers compares an answer's further certificates with the machine's record. runsApply reports whether the
 // machine will run apply with this answer anyway.
 func checkOthers(body wire.ConfigureBody, m *fleet.Member, runsApply bool, now time.Time) (out others) {
 	last := m.Provision.OtherCertificate
+	// A list of trusted peers often has old entries. So only one that has ended since its delivery counts,
+	// until "pacectl helper --accept".
+	countsFrom := last.Expires
+	if m.Origin.Expired {
+		countsFrom = m.Provision.Answer.ExpiredAt
+	}
+
 	var first *x509.Certificate
 	for _, c := range otherCertificates(body) {
 		switch {
 		case !c.NotAfter.After(now):
-			// A list of trusted peers often has old entries. So only one that has ended since its delivery counts,
-			// until "pacectl helper --accept".
-			out.expired = last.HasExpired(now.Unix()) || m.Origin.Expired
+			if end := c.NotAfter.Unix(); countsFrom != 0 && end >= countsFrom {
+				out.expiredAt = min(end, cmp.Or(out.expiredAt, end))
+			}
 		case first == nil || c.NotAfter.Before(first.NotAfter):
 			first = c
 		}

@@ -68,7 +68,10 @@ func TestPinnedCertificateOfAPeerCausesFewRuns(t *testing.T) {
 				alder := s.hosts[0]
 				pinned := s.signer.sign(s.signer.key.Public(), "peer.test", 30*time.Minute)
 				own := s.newCopy(24 * time.Hour)
-				own.amend = func(_ helper.Input, answer *helper.Answer) { addAnswerFile(answer, "peer.pem", pinned) }
+				former := s.signer.sign(s.signer.key.Public(), "former.test", -time.Hour) // This one never counts.
+				own.amend = func(_ helper.Input, answer *helper.Answer) {
+					addAnswerFile(answer, "peer.pem", pinned+former)
+				}
 				s.giveCopy(alder, own)
 				s.wantToken("old", alder)
 				s.rollOut(s.web)
