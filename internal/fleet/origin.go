@@ -15,10 +15,10 @@ type Answer struct {
 	Changed bool `json:"changed,omitempty"` // it has first or other values, and not only a renewed certificate
 	Asked   bool `json:"asked,omitempty"`   // by "pacectl apply"
 	Rescued bool `json:"rescued,omitempty"` // it is a stand-in's late renewal, for which another helper has failed
-	Expired bool `json:"expired,omitempty"` // it repeats a further certificate that has expired on the machine
 	Differs bool `json:"differs,omitempty"` // it is from a stand-in whose code differs from the fleet's helper
 
-	ExpiredAt int64 `json:"expired_at,omitempty"` // goes with Expired: when that certificate ended, in Unix seconds
+	// ExpiredAt is set if it repeats a further certificate that has expired on the machine, at this Unix time.
+	ExpiredAt int64 `json:"expired_at,omitempty"`
 }
 
 func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }
@@ -39,7 +39,7 @@ type ValuesOrigin struct {
 	StandIn string
 
 	Rescued bool // as in Answer
-	Expired bool // as in Answer
+	Expired bool // see Answer.ExpiredAt
 	Missed  bool // "pacectl apply" gave it no answer, because it was held or no helper could answer
 }
 
@@ -92,7 +92,7 @@ func (tx *transaction) noteOrigin(m *Member, before Answer) {
 	}
 	origin.Name = answer.Name
 	origin.Rescued = answer.Rescued
-	origin.Expired = answer.Expired
+	origin.Expired = answer.ExpiredAt != 0
 	if answer.Changed || answer.Asked || answer.Voter == tx.HelperVoterFor(m) { // A stand-in may lack the new data.
 		origin.Missed = false
 	}
@@ -128,6 +128,9 @@ func (v *View) WhyOutdated(m *Member, now int64) string {
 		return "the helper has failed for it, so another voter's helper has renewed its certificate"
 	case origin.Voter != recorded.Voter && origin.StandIn == "":
 		return "its values are from another helper than the fleet's"
+	case origin.Voter == recorded.Voter && origin.Version != recorded.Version && m.Provision.Answer.Differs:
+		return "the helper has changed, but only a spare copy with other code has answered. It needs an answer from " +
+			v.LastNameOf(recorded.Voter)
 	case origin.Voter == recorded.Voter && origin.Version != recorded.Version:
 		return "the helper has changed since it gave these values"
 	case origin.Name != m.Name:

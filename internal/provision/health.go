@@ -96,6 +96,9 @@ func (s *Service) helperAdvice() string {
 	if view.Helper().Vacancy == fleet.HelperLeftOver {
 		return "To use it, run: pacectl helper " + s.name(s.node.ID())
 	}
+	if voter := view.Helper().Voter; isVoter(view, voter) && !s.helpers.isOnline(voter) {
+		return "Start " + s.name(voter) + ". For details, run: pacectl helper"
+	}
 	return "To set a helper, run on " + s.whereToSetHelper(view) + ": " + suggest.Command(suggest.SetHelper)
 }
 
