@@ -54,6 +54,8 @@ func startPrometheus(t *testing.T, host *lab.Host, voter *lab.Node) *prometheus 
 	rules, err := os.ReadFile(lab.Source("packaging/monitoring/pace-node.rules.yml"))
 	lab.Check(t, err)
 	shortened := regexp.MustCompile(`(?m)^( +for:) \w+$`).ReplaceAllString(string(rules), "$1 10s")
+	// The alerts that count machines would otherwise last five minutes longer than their cause.
+	shortened = regexp.MustCompile(`(pace_machines\{.*\})\[5m\]`).ReplaceAllString(shortened, "$1[10s]")
 	lab.WriteFile(t, host.Dir+"/pace-node.rules.yml", shortened)
 
 	p := &prometheus{t: t, host: host, voter: voter}
@@ -90,7 +92,7 @@ func (p *prometheus) query(expression string) (found []string, err error) {
 	err = json.Unmarshal([]byte(body), &answer)
 	for _, series := range answer.Data.Result {
 		labels := series.Metric
-		found = append(found, labels.AlertName+" "+cmp.Or(labels.ID, labels.Instance))
+		found = append(found, strings.TrimSpace(labels.AlertName+" "+cmp.Or(labels.ID, labels.Instance)))
 	}
 	slices.Sort(found)
 	return found, err
@@ -140,7 +142,7 @@ fi`)
 	p := startPrometheus(t, lan.Host(), others[0])
 
 	dogwood := lan.Host().Node("dogwood").Join(leader)
-	p.awaitAlerts("PaceFleetWarning helper-deferring")
+	p.awaitAlerts("PaceFleetWarning helper-deferring", "PaceMachinesDeferred")
 
 	lab.WriteFile(t, dir+"/fixed", "")
 	leader.Retry("apply", "dogwood")
