@@ -58,7 +58,7 @@ func chooseHelper(s *session.Session, word string) error {
 
 	// Ignore an error, because the choice is complete, and the status has the same warning.
 	if f, err := s.Fleet(); err == nil && f.Summary.ValuesOutdated.Count > 0 {
-		s.UI.Note("%s may have old values. To renew them, run: pacectl apply outdated",
+		s.UI.Note("%s may have old values. To replace those, run: pacectl apply outdated",
 			ui.ListOf(slicesx.Map(f.Summary.ValuesOutdated.First, f.Name), f.Summary.ValuesOutdated.Count))
 	}
 	return nil
