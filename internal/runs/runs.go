@@ -11,10 +11,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -27,8 +25,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/format/wire"
-	"pace-node/internal/machine/host"
 	"pace-node/internal/planner"
 	"pace-node/internal/signers"
 	"pace-node/internal/store"
@@ -222,22 +218,6 @@ func (s *Service) record(ctx context.Context, from api.Sender, run signedRun, re
 		return nil
 	}
 	return s.node.Propose(ctx, fleet.NewCommand(action, from.Key.String(), time.Now().Unix()).SignedBy(run.signer))
-}
-
-// describe returns the whole command as one line. Control characters are escaped.
-func describe(c signed.Command) string {
-	if c.Diff { // The web page hides this text. A command cannot pose as it, because its brackets would be quoted.
-		return fmt.Sprintf("(only a diff with the folder %.12s)", wire.Printable(c.Folder.SHA256))
-	}
-
-	words := make([]string, len(c.Argv))
-	for i, word := range c.Argv {
-		words[i] = wire.Printable(host.ShellQuote(word))
-	}
-	if c.Folder != nil {
-		words = slices.Insert(words, 0, fmt.Sprintf("(in the folder %.12s)", wire.Printable(c.Folder.SHA256)))
-	}
-	return strings.Join(words, " ")
 }
 
 // passOn gives one machine the order. A signed order also gets that machine's label changes and secrets, and the

@@ -10,21 +10,27 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/formation"
+	"pace-node/internal/runs"
 )
 
-// GetAudit returns the fleet's history. Every member may call it, so it leaves out two fields that are only for
-// administrators: LastLine, which a failed script has printed, and Full, which is the whole text of a long command.
+// GetAudit returns the fleet's history. Every member may call it, and every account can read it on the web page.
+// So it leaves out all that may hold a password: what a failed script has printed, and the arguments of a run.
 func (b *Backend) GetAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
 	list, err := b.GetFullAudit(ctx, from, api.None{})
 	for i := range list.Entries {
-		list.Entries[i].LastLine = ""
-		list.Entries[i].Full = ""
+		entry := &list.Entries[i]
+		entry.LastLine = ""
+		entry.Full = ""
+		if entry.Did == fleet.ActionRun {
+			entry.Detail = runs.WithoutArguments(entry.Detail)
+			entry.What = strings.TrimSpace(entry.Subject + " " + entry.Detail)
+		}
 	}
 	return list, err
 }
 
-// GetFullAudit returns the fleet's history, with the last lines of failed scripts.
-// A learner keeps no history. It fetches the leader's, which comes without those lines.
+// GetFullAudit returns the fleet's history, with the arguments of runs and the last lines of failed scripts.
+// A learner keeps no history. It fetches the leader's, which comes without those.
 func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None) (api.AuditList, error) {
 	status := b.Manager.Status()
 	out := api.AuditList{V: api.DocumentVersion, View: b.Manager.Describe(), Entries: []api.AuditEntry{}}
