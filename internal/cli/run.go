@@ -30,7 +30,7 @@ import (
 // maxCommandLine keeps a command short enough for the fleet's log, in bytes.
 const maxCommandLine = 16 << 10
 
-// inputPatience is how long run waits for the first byte from an open pipe.
+// inputPatience is how long run waits for an empty pipe to be closed, as cron and many CI runners do at once.
 const inputPatience = 500 * time.Millisecond
 
 // runOptions are the flags of run.
@@ -140,10 +140,11 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 		return err
 	}
 
-	// The command gets no input. So refuse "cat file | pacectl run ...", which would silently ignore the file.
-	if ui.HasData(s.UI.Stdin, inputPatience) {
-		return ui.UsageError("To send a file, add --folder=DIR. To run without input, add </dev/null.",
-			"nothing was run, because the command would not get the data on standard input")
+	// The command gets no input, because that would be unsigned. So refuse "pg_dump | pacectl run ...", even if no data
+	// has come yet. The command would otherwise succeed with empty input, and might overwrite a file with nothing.
+	if ui.HasInput(s.UI.Stdin, inputPatience) {
+		return ui.UsageError("To send a file, add --folder=DIR. To run without input, "+ui.NoInput,
+			"nothing was run, because standard input has data or is an open pipe, and the command gets no input")
 	}
 
 	noteHolds(s.UI, f, members)
@@ -187,11 +188,6 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 	}
 	if err != nil {
 		return err
-	}
-
-	// Look once more, without waiting. A slow program may have written to the pipe only after the first check.
-	if ui.HasData(s.UI.Stdin, 0) {
-		s.UI.Note("the command did not get the data on standard input. To send a file, add --folder=DIR")
 	}
 
 	defer noteMissingShell(s.UI, argv, results) // Deferred, so that the note comes after the report.

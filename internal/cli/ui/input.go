@@ -36,9 +36,10 @@ func IsTerminal(input io.Reader) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// HasData reports whether input is a file or a pipe with unread data. It waits up to timeout for data in a pipe.
-// It reads nothing, because the data may be the input of the next command in the user's shell script.
-func HasData(input io.Reader, timeout time.Duration) bool {
+// HasInput reports whether input is a file with unread data, or a pipe that has data or may still get some.
+// It waits up to timeout for a pipe's writer to close it. It reads nothing, because the data may be the input of the
+// next command in the user's shell script.
+func HasInput(input io.Reader, timeout time.Duration) bool {
 	file, ok := input.(*os.File)
 	if !ok || term.IsTerminal(int(file.Fd())) {
 		return false
@@ -48,5 +49,5 @@ func HasData(input io.Reader, timeout time.Duration) bool {
 		position, err := file.Seek(0, io.SeekCurrent)
 		return err == nil && position < info.Size()
 	}
-	return pipeHasData(file, timeout)
+	return pipeHasInput(file, timeout)
 }
