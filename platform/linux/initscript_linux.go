@@ -59,7 +59,7 @@ func (initScript) Query(_ context.Context, name string) host.State {
 		Running: err == nil && status == service.StatusRunning,
 		Start:   "sudo service " + name + " start",
 		Stop:    "sudo service " + name + " stop",
-		Log:     "tail /var/log/" + name + ".err",
+		Log:     "sudo tail /var/log/" + name + ".err",
 	}
 }
 

@@ -167,6 +167,9 @@ var levelStyles = map[slog.Level]struct{ name, colour string }{
 // NewStderr returns a handler for a terminal or a file. format is "text" or "json".
 // On a terminal, text has colour and only the time of day. Elsewhere it has no colour, and also the date.
 func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
+	if file, ok := w.(*os.File); ok {
+		hideFromOthers(file)
+	}
 	if format == "json" {
 		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
 	}
@@ -191,4 +194,13 @@ func NewStderr(w io.Writer, level slog.Leveler, format string) slog.Handler {
 		_, err := io.WriteString(w, prefix+" "+l.Short()+"\n")
 		return err
 	})
+}
+
+// hideFromOthers makes a log file private if every account can read it, as an init script's is. A log quotes commands
+// and scripts, which may show a password. A file that only a group can read stays as its administrator has made it.
+func hideFromOthers(log *os.File) {
+	info, err := log.Stat()
+	if err == nil && info.Mode().IsRegular() && info.Mode()&0o004 != 0 {
+		_ = log.Chmod(info.Mode() &^ 0o077) // It fails only for a file that another account has chosen to share.
+	}
 }
