@@ -50,6 +50,10 @@ func NewMasker(to io.Writer, values [][]byte) *Masker {
 	return m
 }
 
+// TooShort reports whether a script can print value without being masked. Scripts usually drop the white space around
+// a value, as $(cat FILE) does with a newline, so that does not count.
+func TooShort(value []byte) bool { return len(bytes.TrimSpace(value)) < minMasked }
+
 // printedForms returns the texts to mask for a value. Each has at least minMasked bytes.
 func printedForms(value string) []string {
 	forms := slices.DeleteFunc(plainForms(value), func(form string) bool { return len(form) < minMasked })

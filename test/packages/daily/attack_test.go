@@ -91,7 +91,7 @@ func (l *lab) attackLabels() {
 		label(alice, 1, "host3", "role=lab"),     // older than the machine's role
 		label(alice, serial, "lab7", "role=lab"), // a voter has answered that name with this id
 	})
-	l.laptop.Until("grep . /root/attacked").Prints("db tuna") // It keeps its own role and its own secret.
+	l.laptop.Until("grep . /root/attacked").Prints("db tuna-salad") // It keeps its own role and its own secret.
 
 	l.laptop.AwaitFailedAttempt() // The control follows.
 	start("/root/control", []string{label(alice, serial, "host3", "role=lab")}, labSecret)

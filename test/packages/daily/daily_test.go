@@ -290,13 +290,13 @@ func (l *lab) refuseBob() {
 // replaceBobsWork does what the removal has asked for, in that order.
 func (l *lab) replaceBobsWork() {
 	// The laptop cannot apply anything before the next push.
-	l.alice.try("echo tuna | pacectl secret set db-password").Exits(1).Contains("host3")
+	l.alice.try("echo tuna-salad | pacectl secret set db-password").Exits(1).Contains("host3")
 	l.addFactsScript()
 	l.alice.commit("third")
 	l.alice.does(push + " --yes") // She drops Bob's commits on purpose.
 
 	wantApplied("third", l.machines()...)
-	l.laptop.Run("! grep bobs-last /root/applied", "cat /root/secrets").Prints("tuna")
+	l.laptop.Run("! grep bobs-last /root/applied", "cat /root/secrets").Prints("tuna-salad")
 	l.alice.does("pacectl run --all -- true")
 }
 

@@ -63,7 +63,7 @@ func (w *world) awaitFollowing(learner *kit.Host) {
 
 // catchUp gives a recovered fleet a new password and a new push, ends the pause, and waits until all is well.
 func (w *world) catchUp(day string) {
-	w.try("echo " + day + " | pacectl secret set password --all")
+	w.try("echo " + day + " | pacectl secret set password --all --yes")
 	w.try("echo " + day + " >site/version && pacectl push site --soak=0 --yes").Contains("paused")
 	w.does("pacectl rollout resume")
 

@@ -40,7 +40,7 @@ func TestTheAdviceKeepsTheNewestState(t *testing.T) {
 	}
 	w.does("pacectl init alder birch cedar elm --voters=3 --yes")
 	w.does("echo a long passphrase >passphrase && pacectl backup fleet.backup --passphrase-file=passphrase")
-	w.does("echo value | pacectl secret set token --all")
+	w.does("echo long-value | pacectl secret set token --all")
 	cedar.Run("pacectl backup /srv/fleet.backup --replace --state-dir=/var/lib/pace-node " +
 		"--passphrase-file=/etc/machine-id")
 

@@ -35,7 +35,7 @@ func TestSecretAsksIfAnAbsentStageWouldSplitItsMachines(t *testing.T) {
 		set := func(status int, args ...string) string {
 			s.Helper()
 			args = append([]string{"secret", "set", "--key=" + s.key.File}, args...)
-			return s.wantExit(s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("new")}, args...), status)
+			return s.wantExit(s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("new value")}, args...), status)
 		}
 		s.wantExit(s.startPush(v1, "--order=role=primary", "--order=role=replica"), 0)
 

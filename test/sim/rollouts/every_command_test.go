@@ -217,7 +217,7 @@ func (s *drill) enter(row commandRow, status int) string {
 	for i, arg := range args {
 		args[i] = os.Expand(arg, func(name string) string { return s.words[name] })
 	}
-	return s.wantExit(s.startCommand(s.hosts[row.on], cli.Env{Stdin: strings.NewReader("value")}, args...), status)
+	return s.wantExit(s.startCommand(s.hosts[row.on], cli.Env{Stdin: strings.NewReader("long value")}, args...), status)
 }
 
 // wantOutcome checks that the fleet still commits, and that the command has its effect unless it was refused.

@@ -36,7 +36,7 @@ func (s *site) listing(c change, entries ...string) map[string]string {
 // signs runs a command with the operator's key, and returns its output.
 func (s *site) signs(status int, args ...string) string {
 	s.Helper()
-	env := cli.Env{Stdin: strings.NewReader("value")}
+	env := cli.Env{Stdin: strings.NewReader("long value")}
 	return s.wantExit(s.startCommand(s.leader(), env, append(args, "--key="+s.key.File)...), status)
 }
 

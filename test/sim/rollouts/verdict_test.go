@@ -225,7 +225,7 @@ func TestCommandsWaitForTheApplyThatTheyCause(t *testing.T) {
 		s.rollOut(change{name: "v1", apply: failsIf(func(*host) bool { return broken })})
 		db.slowDown(30 * time.Second)
 		start := func(args []string) *command {
-			return s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("value")}, args...)
+			return s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("long value")}, args...)
 		}
 
 		set := []string{"secret", "set", "password", "--to=" + db.ID(), "--key=" + s.key.File}
