@@ -315,8 +315,8 @@ func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.Config
 		return wire.ConfigureAnswer{},
 			fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
 	}
-	a.cfg.Logger.Info(fmt.Sprintf("Configuration %.8s applied", next.Digest),
-		"event", "configured", "digest", next.Digest)
+	// The digest would confirm a guessed password, and on Windows every account can read the log.
+	a.cfg.Logger.Info("Configuration from the helper applied", "event", "configured")
 	return answer, nil
 }
 

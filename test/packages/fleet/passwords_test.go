@@ -46,6 +46,11 @@ func TestNoOrdinaryAccountFindsAPassword(t *testing.T) {
 	failInHelper(voter)
 	search("after the helper has failed")
 
+	// The digest of a helper's values would confirm a guess. On Windows, every account can read what the node logs.
+	digest := db.Run("grep -om1 '[0-9a-f]\\{64\\}' /var/lib/pace-node/provisioned/current/manifest.json").Output[:8]
+	voter.Run("journalctl -o export -u pace-node").Omits(digest)
+	db.Run("journalctl -o export -u pace-node").Omits(digest)
+
 	// As a control, the same search finds the passwords where they belong.
 	look(voter, "root", pattern).Contains(mark+"-proxy", mark+"-secret", mark+"-argument", mark+"-stderr")
 	look(db, "root", pattern).Contains(mark+"-secret", mark+"-value", mark+"-file")
