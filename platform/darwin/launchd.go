@@ -148,9 +148,12 @@ func (l launchd) Register(ctx context.Context, r host.Registration, report *host
 	text := strings.NewReplacer(
 		packagedProgram, html.EscapeString(r.Program),
 		">"+serviceName+"<", ">"+r.Name+"<",
-		"<plist ", plistMark+"<plist ",
+		"<plist ", plistMark+"<!-- "+host.ChecksumField+" -->\n<plist ",
 	).Replace(packaging.Daemon)
-	changed, err := host.UpdateFile(l.plist(r.Name), text, 0o644)
+	if err := report.SaveEdits(l.plist(r.Name), text); err != nil {
+		return err
+	}
+	changed, err := host.UpdateFile(l.plist(r.Name), host.WithChecksum(text), 0o644)
 	if err != nil || !changed {
 		return err
 	}

@@ -125,6 +125,10 @@ func TestInstallWithoutAPackage(t *testing.T) {
 		host.UpdateFile(m.plist, plistMark+"an older version", 0o644)
 		m.expect(m.install(), "bootout bootstrap")
 
+		if saved, _ := filepath.Glob(m.plist + "?*"); len(saved) != 1 {
+			t.Errorf("the unknown plist must be saved once; got %v", saved)
+		}
+
 		text, _ := os.ReadFile(m.plist)
 		if err := xml.Unmarshal(text, new(struct{})); err != nil || !m.allowed[program] {
 			t.Errorf("plist: %v; firewall: %v", err, m.allowed)

@@ -32,6 +32,9 @@ func (s systemd) updateLowPorts(ctx context.Context, r host.Registration, report
 
 func (s systemd) grantLowPorts(ctx context.Context, name string, report *host.Report) error {
 	path := s.lowPortsPath(name)
+	if err := report.SaveEdits(path, lowPortsDropIn); err != nil {
+		return err
+	}
 	changed, err := host.UpdateFile(path, lowPortsDropIn, 0o644)
 	if err != nil {
 		return err
@@ -52,6 +55,9 @@ func (s systemd) revokeLowPorts(ctx context.Context, name string, report *host.R
 	path := s.lowPortsPath(name)
 	if !host.FileContains(path, lowPortsDropIn) {
 		return nil
+	}
+	if err := report.SaveEdits(path, lowPortsDropIn); err != nil {
+		return err
 	}
 	if err := os.Remove(path); err != nil {
 		return err

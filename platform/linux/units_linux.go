@@ -60,6 +60,7 @@ func (s systemd) serviceFiles(r host.Registration) []packaging.File {
 		if strings.HasPrefix(file.Path, unitDir) {
 			mark = fileMark + " To change it, use: systemctl edit\n"
 		}
+		mark += "# " + host.ChecksumField + "\n"
 		files[i].Path = s.root + file.Path
 		files[i].Text = mark + strings.ReplaceAll(file.Text, packagedProgram, quotePath(r.Program))
 	}
@@ -79,7 +80,10 @@ func (s systemd) writeUnits(ctx context.Context, r host.Registration, report *ho
 		if host.Exists(file.Path) && !host.FileContains(file.Path, fileMark) {
 			continue // An administrator masked or replaced it.
 		}
-		updated, err := host.UpdateFile(file.Path, file.Text, 0o644)
+		if err := report.SaveEdits(file.Path, file.Text); err != nil {
+			return err
+		}
+		updated, err := host.UpdateFile(file.Path, host.WithChecksum(file.Text), 0o644)
 		if err != nil {
 			return err
 		}
@@ -106,9 +110,12 @@ func (s systemd) removeUnits(ctx context.Context, name string, report *host.Repo
 		return nil
 	}
 
-	for _, file := range s.serviceFiles(host.Registration{Name: name}) {
+	for _, file := range s.serviceFiles(host.Registration{Name: name, Program: packagedProgram, StateDir: stateDir}) {
 		if !host.FileContains(file.Path, fileMark) {
 			continue
+		}
+		if err := report.SaveEdits(file.Path, file.Text); err != nil {
+			return err
 		}
 		if err := os.Remove(file.Path); err != nil {
 			return err
