@@ -25,13 +25,6 @@ class CallbackModule(CallbackBase):
     def v2_playbook_on_no_hosts_matched(self):
         self.report("unmatched")
 
-    def v2_playbook_on_task_start(self, task, is_conditional):
-        if task.run_once:
-            self.report("run_once", name=task.get_name())
-
-    def v2_playbook_on_handler_task_start(self, task):
-        self.v2_playbook_on_task_start(task, is_conditional=False)
-
     def v2_runner_on_ok(self, result):
         # group_by and add_host change only Ansible's memory.
         if result.is_changed() and result._task.action.split(".")[-1] not in ("group_by", "add_host"):
