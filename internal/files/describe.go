@@ -32,6 +32,9 @@ func warningsOf(step ledger.Step) (warnings []string) {
 	if step.Discards {
 		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
 	}
+	if step.KeepsOriginal && step.Record.Original.IsFormerSecret {
+		warnings = append(warnings, "its original has a secret of an earlier fleet, so it does not come back")
+	}
 	if access := step.Narrowed; access != nil {
 		warnings = append(warnings, fmt.Sprintf("it loses the access that its entry gave, and gets the mode %o and "+
 			"the group %s", access.Mode, disk.GroupName(access.GID)))

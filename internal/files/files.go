@@ -54,7 +54,7 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0
 	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
 		p.formerRecords = p.ledger.Records
-		p.ledger = ledger.Ledger{Fleet: fleet, Records: map[string]ledger.Record{}}
+		p.ledger = p.ledger.ForFleet(fleet)
 	}
 	if p.ledger.Grants == nil {
 		p.ledger.Grants = map[string]ledger.Grant{}

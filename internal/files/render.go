@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/templates"
+	"pace-node/internal/files/disk"
 	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
@@ -116,7 +117,11 @@ func keepRendered(dir string, rendered templates.Rendered) (version ledger.Versi
 	}
 
 	source = path.Join(folder, version.SHA256)
-	return version, source, os.WriteFile(filepath.Join(dir, source), rendered.Content, 0o600)
+	if err := os.WriteFile(filepath.Join(dir, source), rendered.Content, 0o600); err != nil {
+		// The error must not have the digest; see nameOfSource.
+		return version, "", &fs.PathError{Op: "write to", Path: filepath.Join(dir, folder), Err: disk.Plain(err)}
+	}
+	return version, source, nil
 }
 
 // wantsFormat is the format of wantsFile.

@@ -27,7 +27,7 @@ var ErrNotSetAside = errors.New("it does not fit among the saved copies, and can
 func (t Tree) SetAside(path string, replace func() error) (place string, err error) {
 	parent, err := t.parentOf(path, false)
 	if err != nil {
-		return "", plain(err)
+		return "", Plain(err)
 	}
 	defer parent.Close()
 
@@ -35,7 +35,7 @@ func (t Tree) SetAside(path string, replace func() error) (place string, err err
 	name := filepath.Base(path)
 	place, err = t.linkAside(parent, name)
 	if err != nil {
-		return "", fmt.Errorf("%w: %w; move it away yourself, and try again", ErrNotSetAside, plain(err))
+		return "", fmt.Errorf("%w: %w; move it away yourself, and try again", ErrNotSetAside, Plain(err))
 	}
 
 	if err := replace(); err != nil {

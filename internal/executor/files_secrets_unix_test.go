@@ -1,0 +1,82 @@
+//go:build unix
+
+package executor_test
+
+// This file checks that no file brings back a secret that has left the machine.
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/executor/secrets"
+	"pace-node/internal/format/messages"
+)
+
+// moveTo makes the machine a member of another fleet, whose secret "password" has its name as the value.
+func (s *server) moveTo(other string) {
+	check(s.t, secrets.DeleteAll(s.home))
+	s.request = executor.Request{Fleet: other, Machine: birch.Machine}
+	s.request.Secrets.Signed = []string{signSecret(s.t, s.key, other, "password", 1, other)}
+}
+
+func TestSecretOfAnEarlierFleetNeverComesBack(t *testing.T) {
+	const secret = "from: secret.tmpl, to: /etc/a"
+	for name, test := range map[string]struct {
+		before func(*server)
+		entry  string
+		want   string
+	}{
+		"another secret": {func(*server) {}, secret, ""},
+		"a plain file":   {func(*server) {}, "from: one, to: /etc/a", ""},
+		"absent":         {func(*server) {}, "absent: true, to: /etc/a", ""},
+		"it was kept":    {func(s *server) { s.places(secret + ", keep: true"); s.places(); s.places() }, secret, ""},
+		"a fleet between": {
+			func(s *server) { s.moveTo("between"); s.places("from: one, to: /etc/b") }, secret, "",
+		},
+		"control": {func(s *server) { s.overwrite("/etc/a", "made by hand") }, secret, "made by hand"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, reverts := range []bool{false, true} {
+				s := newServer(t)
+				s.places(secret)
+				test.before(s)
+				s.moveTo("next")
+
+				if reverts {
+					s.reverts(0, test.entry)
+				} else {
+					s.places(test.entry)
+					s.places()
+				}
+				s.has("/etc/a", test.want)
+				if mode := readHolding(s.home.Dir + "/placed-files.json").mode; mode != 0o600 {
+					t.Errorf("the digests are in a file with the mode %v", mode)
+				}
+
+				s.moveTo("last")
+				if contentsBelow(s.home.Dir)["swordfish"] {
+					t.Error("a copy of the secret outlasts the fleet")
+				}
+			}
+		})
+	}
+}
+
+func TestErrorHasNoDigestOfASecret(t *testing.T) {
+	s := newServer(t)
+	s.at("save ledger", func() {
+		rendered, _ := filepath.Glob(s.home.Dir + "/*/rendered-secrets/*")
+		check(t, os.WriteFile(rendered[0], []byte("damaged"), 0))
+	})
+	check(t, s.start(s.list(s.key, nil, "from: secret.tmpl, to: /etc/a")))
+
+	digest := fmt.Sprintf("%.8x", sha256.Sum256([]byte("swordfish")))
+	if status := s.ends(online, messages.Failed, 0); strings.Contains(status.Failure(), digest) {
+		t.Errorf("every machine can test guesses against: %s", status.Failure())
+	}
+}
