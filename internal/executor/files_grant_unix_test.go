@@ -55,13 +55,14 @@ func TestOriginalReturnsOverTheEditOfAUserWhoWasGivenAccess(t *testing.T) {
 	}
 }
 
-func TestEditStaysIfTheUserCouldAlreadyWriteToTheOriginal(t *testing.T) {
+func TestEditGoesEvenIfTheUserCouldAlreadyWriteToTheOriginal(t *testing.T) {
 	s := newServerWithAlice(t)
 	s.create("/alice/keys", "original", aliceID, 0o600)
 	s.places("from: one, to: /alice/keys, owner: '54321'")
 	s.overwrite("/alice/keys", "her line")
 	s.places()
-	s.has("/alice/keys", "her line")
+	s.has("/alice/keys", "original")
+	s.hasSaved("her line")
 }
 
 func TestAccessThatStaysIsNamedAndNeverInherited(t *testing.T) {
@@ -69,16 +70,18 @@ func TestAccessThatStaysIsNamedAndNeverInherited(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newServerWithAlice(t)
 			s.create("/etc/kept", "original", 0, 0o640)
-			s.places("from: one, to: /etc/added, "+grant.keys, "from: one, to: /etc/kept, keep: true, "+grant.keys)
-			s.overwrite("/etc/added", "her line")
-			hers := readHolding(s.root + "/etc/added")
+			s.create("/etc/old", "original", 0, 0o640)
+			s.places("from: one, to: /etc/old, "+grant.keys, "from: one, to: /etc/kept, keep: true, "+grant.keys)
+			s.ageOriginals()
+			s.overwrite("/etc/old", "her line")
+			hers := readHolding(s.root + "/etc/old")
 
 			if left := s.places().SideEffects.Left; strings.Count(left, grant.writer) != 2 {
 				t.Errorf("the result does not say who can write: %q", left)
 			}
 			for range 2 {
-				s.places("from: secret.tmpl, to: /etc/added, mode: '0640'", "from: two, to: /etc/kept")
-				for _, path := range []string{"/etc/added", "/etc/kept"} {
+				s.places("from: secret.tmpl, to: /etc/old, mode: '0640'", "from: two, to: /etc/kept")
+				for _, path := range []string{"/etc/old", "/etc/kept"} {
 					if got := readHolding(s.root + path); got.uid != 0 || got.gid != 0 || got.mode != 0o640 {
 						t.Fatalf("%s holds %v", path, got)
 					}
@@ -86,7 +89,7 @@ func TestAccessThatStaysIsNamedAndNeverInherited(t *testing.T) {
 
 				// Her content never gets root's ownership.
 				restored := s.places().SideEffects.Restored
-				if got := readHolding(s.root + "/etc/added"); got != hers || !strings.Contains(restored, grant.writer) {
+				if got := readHolding(s.root + "/etc/old"); got != hers || !strings.Contains(restored, grant.writer) {
 					t.Fatalf("the path holds %v, and the result says %q", got, restored)
 				}
 			}
@@ -123,7 +126,7 @@ func TestResultNamesAFileThatAPackageHasChangedMeanwhile(t *testing.T) {
 
 func TestPrivateFileOfADaemonStaysPrivateWhenItIsListedAgain(t *testing.T) {
 	s := newServerWithAlice(t)
-	s.places("from: one, to: /etc/a, owner: '54321', mode: '0600'")
+	s.places("from: one, to: /etc/a, owner: '54321', mode: '0600', keep: true")
 	s.overwrite("/etc/a", "data")
 	s.places()
 	s.places("from: two, to: /etc/a")
@@ -144,6 +147,7 @@ func TestEditedFileLosesTheReadersThatItsEntryGave(t *testing.T) {
 			s.create("/etc/a", "original", 0, 0o640)
 			s.places("from: one, to: /etc/a, " + keys)
 			s.overwrite("/etc/a", "edit")
+			s.ageOriginals()
 
 			s.rollsBack()
 			if got := readHolding(s.root + "/etc/a"); got != want {
@@ -161,11 +165,12 @@ func TestAliceCannotHaveAnotherFileMadePrivate(t *testing.T) {
 	s.create("/alice/link", "original", 0, 0o600)
 	s.create("/alice/control", "original", 0, 0o600)
 	s.places("from: one, to: /alice/link, mode: '0644'", "from: one, to: /alice/control, mode: '0644'")
+	s.ageOriginals()
 	s.overwrite("/alice/control", "edit")
 	check(t, os.Remove(s.root+"/alice/link"))
 	check(t, os.Link(s.root+"/etc/passwd", s.root+"/alice/link"))
 
-	if status := s.places(); status.Drift != "/alice/link" {
+	if status := s.places(); status.Drift != "/alice/control, /alice/link" {
 		t.Errorf("got %+v", status)
 	}
 	s.hasAccess("/etc/passwd", 0, 0o644)

@@ -47,8 +47,8 @@ type Status struct {
 	CheckTimeout time.Duration `json:"check_timeout_ns,omitempty"`
 
 	HasFiles bool `json:"has_files,omitempty"` // Client.Check has placed files to compare
-	// Drift names the files that differ from what the last successful attempt has placed, and those that a user has
-	// kept it from removing. That is only a warning.
+	// Drift names the files that differ from what the last successful attempt has placed, and those that stay
+	// although they should have gone. That is only a warning.
 	Drift string `json:"drift,omitempty"`
 	// Unreverted names the files that stay as the failed attempt has left them, for example because the previous bundle
 	// may no longer run here.

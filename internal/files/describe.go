@@ -21,6 +21,8 @@ func (w *work) describe(c change) string {
 		return line + "; somebody had changed it, and " + w.describeCopy(*c.Save)
 	case c.Save != nil:
 		return line + "; " + w.describeCopy(*c.Save)
+	case c.SaveOwn != nil:
+		return line + "; " + w.describeCopy(*c.SaveOwn)
 	case c.KeepsOriginal:
 		return line + w.describeOriginal(c.Record)
 	}

@@ -51,13 +51,16 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	p := &Placer{Machine: m}
 	path := filepath.Join(m.Dir, ledgerFile)
 	err := durable.ReadJSON(path, ledgerFormat, &p.ledger)
-	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0
+	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0 && len(p.ledger.Leftovers) == 0
 	if p.ledger.Records == nil || p.ledger.Fleet != fleet {
 		p.formerRecords = p.ledger.Records
 		p.ledger = p.ledger.ForFleet(fleet)
 	}
 	if p.ledger.Grants == nil {
 		p.ledger.Grants = map[string]ledger.Grant{}
+	}
+	if p.ledger.Leftovers == nil {
+		p.ledger.Leftovers = map[string]string{}
 	}
 	for _, record := range p.ledger.Records {
 		if len(record.Placements()) == 0 {
@@ -93,8 +96,10 @@ type Outcome struct {
 	// Changes has each path that was changed, or that was left although the target does not have it.
 	// For such a path, the only note is the reason. No change has lines.
 	Changes []messages.FileChange
-	// Obstructed has the paths whose files must go, but that a user keeps us from changing. They are drift.
+	// Obstructed has the paths whose files must go, but that a user keeps us from changing.
 	Obstructed []string
+	// Leftovers has the paths whose files stay without an entry, also since an earlier attempt.
+	Leftovers []string
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded []string
 	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.

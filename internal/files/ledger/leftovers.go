@@ -1,0 +1,41 @@
+package ledger
+
+// A leftover is a file that stays after its entry has gone, although that entry had no "keep". It may still give
+// somebody access. So it is drift until it is deleted, or until an entry for it has had "keep" or "absent".
+
+import "slices"
+
+// whyLeftover returns why the path has a leftover after a step that takes it off the list, or "".
+// after is what the path holds then.
+func whyLeftover(r Record, step Step, after Content) string {
+	switch {
+	case r.keeps() || (after.Kind != File && after.Kind != Link):
+		return ""
+	case step.Action == Leave && !r.wasOnlyAbsent():
+		return step.Why
+	case r.Original.IsLeftover && after == r.Original.content():
+		return "an earlier entry has left it"
+	}
+	return ""
+}
+
+// wasOnlyAbsent reports whether no entry has put anything at the path. So a file there is no edit of ours.
+func (r Record) wasOnlyAbsent() bool {
+	return !slices.ContainsFunc(r.Placements(), func(p Placement) bool { return p.Kind != Nothing })
+}
+
+// Note records a step that has been carried out.
+func (l *Ledger) Note(path string, step Step) {
+	if step.Record.State != "" {
+		l.Records[path] = step.Record
+	}
+	if step.Grant != nil {
+		l.Grants[path] = *step.Grant
+	}
+
+	if step.WhyLeftover != "" {
+		l.Leftovers[path] = step.WhyLeftover
+	} else if step.Changes() || step.Record.isPlaced() {
+		delete(l.Leftovers, path)
+	}
+}

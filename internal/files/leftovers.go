@@ -1,0 +1,38 @@
+package files
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"pace-node/internal/files/ledger"
+)
+
+// leftoverAdvice says how a leftover stops being drift.
+const leftoverAdvice = `to delete it, list it with "absent: true"; to keep it, push it once with "keep: true"`
+
+// Leftovers returns the paths of the files that have stayed without an entry. They are sorted, and may be gone by now.
+func (p *Placer) Leftovers() []string { return slices.Sorted(maps.Keys(p.ledger.Leftovers)) }
+
+// findLeftovers is Leftovers, but first forgets those that somebody has deleted.
+func (w *work) findLeftovers() []string {
+	maps.DeleteFunc(w.ledger.Leftovers, func(path, _ string) bool {
+		found, err := w.Tree.Look(w.ctx, path, ledger.Seen{}, 0)
+		isRootsFolder := found.Kind == ledger.Other && !found.Shared // A user could be hiding her file.
+		return err == nil && (found.Kind == ledger.Nothing || isRootsFolder)
+	})
+	return w.Leftovers()
+}
+
+// reportLeftovers adds the leftovers to the outcome and the output.
+func (w *work) reportLeftovers() {
+	w.outcome.Leftovers = w.findLeftovers()
+	for _, path := range w.outcome.Leftovers {
+		fmt.Fprintf(w.out, "%s stays without an entry, which is drift; %s\n", path, leftoverAdvice)
+	}
+}
+
+// Drift returns the paths that hold a file which should have gone. They are sorted.
+func (o Outcome) Drift() []string { return sortedOnce(slices.Concat(o.Obstructed, o.Leftovers)) }
+
+func sortedOnce(paths []string) []string { return slices.Compact(slices.Sorted(slices.Values(paths))) }
