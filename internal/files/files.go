@@ -42,13 +42,14 @@ type Placer struct {
 	isUnused bool // the saved ledger has no path
 
 	formerRecords map[string]ledger.Record // of the saved ledger, if that is from another fleet
+	leftOut       map[string]bool          // the paths that Revert could not place; see decideRevert
 }
 
 // Open reads the ledger. lastGood is the number of the machine's last successful attempt, or 0.
 // Files that were placed for another fleet are forgotten, so they stay.
 func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 	m.Limits = cmp.Or(m.Limits, usualLimits)
-	p := &Placer{Machine: m}
+	p := &Placer{Machine: m, leftOut: map[string]bool{}}
 	path := filepath.Join(m.Dir, ledgerFile)
 	err := durable.ReadJSON(path, ledgerFormat, &p.ledger)
 	p.isUnused = len(p.ledger.Records) == 0 && len(p.ledger.Folders) == 0 && len(p.ledger.Leftovers) == 0
@@ -157,7 +158,8 @@ func (p *Placer) Revert(ctx context.Context, target Target, origin ledger.Origin
 
 // EndRevert forgets the failed attempt.
 func (p *Placer) EndRevert(target Target) {
-	p.ledger.EndRevert(target.Wants)
+	isLeftOut := func(want ledger.Want) bool { return p.leftOut[want.Path] }
+	p.ledger.EndRevert(slices.DeleteFunc(slices.Clone(target.Wants), isLeftOut))
 	_ = p.save(p.ledger) // An outdated ledger only makes the next attempt look at more paths.
 }
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/templates"
@@ -85,7 +86,7 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 			want.Content = contentOf(text)
 			want.Source = path.Join(BundleDir, entry.From)
 			if entry.Template {
-				rendered, err := renderer.Render(entry, text, machine, secrets)
+				rendered, err := renderer.Render(entry, text, machine, noting(secrets, &want.Secrets))
 				if err != nil {
 					return Target{}, err
 				}
@@ -99,6 +100,16 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 
 	encoded, _ = json.Marshal(target) // It holds only strings and numbers.
 	return target, os.WriteFile(filepath.Join(dir, wantsFile), encoded, 0o600)
+}
+
+// noting returns secrets, and adds the name of each that is asked for to names.
+func noting(secrets templates.Secrets, names *[]string) templates.Secrets {
+	return func(name string) ([]byte, bool) {
+		if !slices.Contains(*names, name) {
+			*names = append(*names, name)
+		}
+		return secrets(name)
+	}
 }
 
 func contentOf(data []byte) ledger.Content {

@@ -1,0 +1,81 @@
+package files
+
+// This file keeps a revert from writing a secret back that the machine has had to delete.
+// The results of the templates go with the secret, and a revert leaves out a file whose result is gone.
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"pace-node/internal/bundle/list"
+	"pace-node/internal/files/disk"
+	"pace-node/internal/files/ledger"
+	"pace-node/internal/format/signed"
+	"pace-node/internal/system/durable"
+)
+
+// DeleteRenderedWith deletes the results of those templates in dir that have used the named secret.
+func DeleteRenderedWith(dir, secret string) error {
+	if _, err := os.Lstat(filepath.Join(dir, secretsDir)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	target, err := Load(dir)
+	if err != nil {
+		return DeleteRenderedSecrets(dir)
+	}
+
+	for _, want := range target.Wants {
+		if target.hasUsed(want, secret) && !target.lacksSecret(want) {
+			err = errors.Join(err, disk.Plain(durable.Remove(filepath.Join(dir, want.Source))))
+		}
+	}
+	return err
+}
+
+// hasUsed reports whether the template of a file may have used the named secret.
+func (t Target) hasUsed(want ledger.Want, secret string) bool {
+	if !want.Secret || len(want.Secrets) > 0 {
+		return slices.Contains(want.Secrets, secret)
+	}
+
+	// The attempt has not saved the names. Its bundle has those that the template mentions.
+	encoded, _ := os.ReadFile(filepath.Join(t.Dir, BundleDir, signed.FileList))
+	all, err := list.Decode(encoded)
+	return err != nil || slices.ContainsFunc(all.Entries, func(e list.Entry) bool {
+		return e.To == want.Path && (slices.Contains(e.Secrets, secret) || slices.Contains(e.Secrets, list.AnySecret))
+	})
+}
+
+// lacksSecret reports whether the result of a file's template was deleted with one of its secrets.
+func (t Target) lacksSecret(want ledger.Want) bool {
+	if !want.Secret {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(t.Dir, want.Source))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// decideRevert is decidePlace for a revert. A file that still has its content is no secret to write back.
+func (w *work) decideRevert(want ledger.Want, found disk.PathState) (ledger.Step, error) {
+	if found.Content == want.Content || !w.target.lacksSecret(want) {
+		delete(w.leftOut, want.Path)
+		return w.decidePlace(want, found)
+	}
+
+	w.leftOut[want.Path] = true
+	const why = "this machine no longer has a secret of the previous file"
+	return ledger.Step{Record: w.ledger.Records[want.Path], Action: ledger.Leave, Why: why}, nil
+}
+
+// rewrite gives a file the access of a change, and takes the content from the file itself.
+func (w *work) rewrite(c change) (ledger.Seen, error) {
+	var content bytes.Buffer // The result of a template is small.
+	if err := w.Tree.Read(w.ctx, c.want.Path, c.Content, &content); err != nil {
+		return ledger.Seen{}, err
+	}
+	return w.Tree.WriteFile(w.ctx, c.want.Path, &content, c.Content, c.Access)
+}
