@@ -67,6 +67,40 @@ func TestSecretOfAnEarlierFleetNeverComesBack(t *testing.T) {
 	}
 }
 
+func TestRevertWritesNoRemovedSecretBack(t *testing.T) {
+	for _, savesNames := range []bool{true, false} {
+		s := newServer(t)
+		token := signSecret(t, s.key, fleet, "token", 1, "token-1")
+		s.request.Secrets.Signed = append(s.request.Secrets.Signed, token)
+		s.folder["token.tmpl"] = `{{ secret "token" }}`
+		s.folder["same"] = "swordfish"
+		s.places("from: secret.tmpl, to: /etc/dropped", "from: secret.tmpl, to: /etc/replaced",
+			"from: secret.tmpl, to: /etc/opened", "from: token.tmpl, to: /etc/control")
+		if !savesNames { // as in the stored data of the first release
+			path := s.home.Dir + "/1/files.json"
+			saved := strings.ReplaceAll(readHolding(path).content, `"secrets":`, `"unknown":`)
+			check(t, os.WriteFile(path, []byte(saved), 0))
+		}
+
+		// The second attempt has a new secret of that name, which does not make the removed value valid again.
+		again := signSecret(t, s.key, fleet, "password", 2, "new value")
+		for _, update := range []messages.SecretUpdate{{Delete: []string{"password"}}, {Signed: []string{again}}} {
+			s.request.Secrets = update
+			status := s.reverts(1, "from: one, to: /etc/replaced", "from: same, to: /etc/opened, mode: '0644'")
+			if status.Unreverted != "/etc/dropped, /etc/replaced" || !status.Reverted {
+				t.Errorf("got %+v", status)
+			}
+			s.has("/etc/dropped", "")
+			s.has("/etc/replaced", "one")
+			s.has("/etc/control", "token-1")
+			s.hasAccess("/etc/opened", os.Geteuid(), 0o600)
+		}
+		if contentsBelow(s.home.Dir + "/1/rendered-secrets")["swordfish"] {
+			t.Error("the executor keeps a file with the removed secret")
+		}
+	}
+}
+
 func TestErrorHasNoDigestOfASecret(t *testing.T) {
 	s := newServer(t)
 	s.at("save ledger", func() {
