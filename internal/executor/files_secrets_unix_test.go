@@ -7,6 +7,7 @@ package executor_test
 import (
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -97,6 +98,34 @@ func TestRevertWritesNoRemovedSecretBack(t *testing.T) {
 		}
 		if contentsBelow(s.home.Dir + "/1/rendered-secrets")["swordfish"] {
 			t.Error("the executor keeps a file with the removed secret")
+		}
+	}
+}
+
+// The failpoint stands in for a file system that gives each new file the same mode, as FAT does.
+func TestSecretIsNotWrittenWhereItsModeDoesNotHold(t *testing.T) {
+	for _, test := range []struct {
+		keys     string
+		given    os.FileMode
+		isPlaced bool
+	}{
+		{"", 0o755, false}, {"", 0o640, false}, {"", 0o700, true}, {", mode: '0644'", 0o755, true},
+	} {
+		s := newServer(t)
+		var reader *os.File
+		s.at("test access", func() {
+			temporaries, _ := filepath.Glob(s.root + "/etc/.pace-node.*")
+			check(t, os.Chmod(temporaries[0], test.given))
+			reader, _ = os.Open(temporaries[0])
+		})
+		check(t, s.start(s.list(s.key, nil, "from: secret.tmpl, to: /etc/a"+test.keys)))
+		status, err := s.Finish(t.Context(), online, func(executor.Status) {})
+		check(t, err)
+
+		read, _ := io.ReadAll(reader)
+		reader.Close()
+		if (status.Phase == messages.Applied) != test.isPlaced || (len(read) > 0) != test.isPlaced {
+			t.Errorf("%+v: a reader gets %q, and the status is %+v", test, read, status)
 		}
 	}
 }

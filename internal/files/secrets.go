@@ -77,5 +77,5 @@ func (w *work) rewrite(c change) (ledger.Seen, error) {
 	if err := w.Tree.Read(w.ctx, c.want.Path, c.Content, &content); err != nil {
 		return ledger.Seen{}, err
 	}
-	return w.Tree.WriteFile(w.ctx, c.want.Path, &content, c.Content, c.Access)
+	return w.Tree.WriteSecret(w.ctx, c.want.Path, &content, c.Content, c.Access)
 }
