@@ -29,13 +29,16 @@ func (w *work) describe(c change) string {
 	return line
 }
 
-// warningsOf returns what an operator must know about a path that is taken back.
+// warningsOf returns what an operator must know about a step.
 func warningsOf(step ledger.Step) (warnings []string) {
 	if step.Discards {
 		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
 	}
 	if step.KeepsOriginal && step.Record.Original.IsFormerSecret {
 		warnings = append(warnings, "its original has a secret of an earlier fleet, so it does not come back")
+	}
+	if step.BarsCommand && step.Changes() {
+		warnings = append(warnings, "its former command does not run, because that may give access to its secret")
 	}
 	if access := step.Narrowed; access != nil {
 		warnings = append(warnings, fmt.Sprintf("it loses the access that its entry gave, and gets the mode %o and "+
