@@ -95,8 +95,8 @@ func (s *scenario) checkFiles() {
 		var r record
 		s.locked(func() { r = *s.record(h) })
 		got, want := h.placed(), s.filesOf(r.good)
-		if _, isListed := want[motd]; got[motd] == handEdit && (!isListed || !s.edited[h].Before(r.placedAt)) {
-			delete(got, motd) // An edited file stays when it leaves the list, and until the next attempt.
+		if got[motd] == handEdit && !s.edited[h].Before(r.placedAt) {
+			delete(got, motd) // An edited file stays until the next attempt.
 			delete(want, motd)
 		}
 

@@ -229,7 +229,8 @@ func TestPushNamesTheFilesThatStay(t *testing.T) {
 		edited.edit(path, "edited")
 
 		_, result, _ := strings.Cut(s.pushFiles(0, s.listing(v1, motdEntry)), "4 of 4")
-		s.omits(s.wantLine(result, edited.Name, hadIt.Name, path), usual.Name, hadOther.Name)
+		s.omits(s.wantLine(result, edited.Name, path), usual.Name, hadIt.Name, hadOther.Name)
+		s.omits(s.wantLine(result, hadIt.Name, path), usual.Name, edited.Name, hadOther.Name)
 		s.omits(s.wantLine(result, hadOther.Name, path, "original"), usual.Name, edited.Name)
 		s.Contains(s.wantExit(s.pacectl(s.suggested(result, "output")...), 0), path)
 
