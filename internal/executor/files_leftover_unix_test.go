@@ -47,7 +47,8 @@ func TestEditedFileGoesWithItsEntry(t *testing.T) {
 	s.places(other)
 	s.hasDrift("")
 	for path, want := range map[string]string{
-		"/etc/added": "", "/etc/replaced": "original", "/etc/secret": "", "/etc/deleted": "", "/etc/created": "not ours",
+		"/etc/added": "", "/etc/replaced": "original", "/etc/secret": "",
+		"/etc/deleted": "", "/etc/created": "not ours",
 	} {
 		s.has(path, want)
 	}
