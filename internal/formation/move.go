@@ -50,14 +50,21 @@ func (m *FSM) queueTrigger(event Event) {
 		return
 	}
 
-	// A delayed demotion must not come before a recovery, because a learner deletes the secrets that it had as a voter.
-	if event.Trigger == Recovered {
-		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool { return e.Trigger == Demoted })
-	}
+	m.cancelDepartures(event.Trigger)
 
 	queued := slices.ContainsFunc(m.moves.queue, func(other Event) bool { return other.Trigger == event.Trigger })
 	if !queued {
 		m.moves.queue = append(m.moves.queue, event)
+	}
+}
+
+// cancelDepartures drops the queued moves that end a voter's role, if trigger makes this machine the only voter.
+// Before or after a recovery, each of them would delete the last copy of the secrets.
+func (m *FSM) cancelDepartures(trigger Trigger) {
+	if trigger == Recovered || trigger == Reinstated {
+		m.moves.queue = slices.DeleteFunc(m.moves.queue, func(e Event) bool {
+			return slices.Contains([]Trigger{Demoted, Left, Removed, Disowned}, e.Trigger)
+		})
 	}
 }
 
@@ -113,6 +120,7 @@ func (m *FSM) move(on Trigger, action Action) {
 		return
 	}
 
+	m.cancelDepartures(on) // The caller may have reported them again while this move was queued.
 	m.avoidAfter(on, action.Revoked)
 	// Rebuild closes this machine's copy of the fleet's state, and a queued merge, promotion or demotion came from that
 	// copy. So drop those triggers. The caller reports each of them again for as long as it holds.

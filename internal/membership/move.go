@@ -46,12 +46,9 @@ type Move struct {
 func (m *Manager) Move(ctx context.Context, move Move) error {
 	from := m.Status()
 
-	if move.Transition.On == formation.Recovered {
-		if reason := whyCancelRecovery(from); reason != "" {
-			m.Env.Log.Warn("Cancelled the recovery, because " + reason)
-			m.Env.Board.Clear(conditions.FormationMoveRefused)
-			return nil
-		}
+	if !m.isStillRight(ctx, move.Transition.On, from) {
+		m.Env.Board.Clear(conditions.FormationMoveRefused)
+		return nil
 	}
 
 	// Delete the secrets before saving the move, so that a crash cannot leave them behind. If the node crashes in
@@ -89,20 +86,6 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 	m.Env.Board.Clear(conditions.FormationMoveRefused)
 	m.logMove(move, from)
 	return nil
-}
-
-// whyCancelRecovery says why this machine must no longer recover its fleet, or returns "".
-// A move that cannot be saved is retried, which can take hours on a full disk. Other moves may come first.
-func whyCancelRecovery(from *Status) string {
-	if from.HasLeader() {
-		return "the fleet has a leader again"
-	}
-	// A learner that has just followed another machine's recovery has no state to recover from.
-	// A voter needs no state, because it recovers from its whole log.
-	if _, isMember := from.Self(); !isMember && from.Mode == formation.Learner {
-		return "this machine no longer has a copy of the fleet's state in which it is a member"
-	}
-	return ""
 }
 
 func (m *Manager) replaceReplica(ctx context.Context, old *Replica, reason formation.Trigger) error {
