@@ -14,13 +14,16 @@ import (
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/statedir"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 )
 
 const restoreHelp = `Bring back a fleet that lost all voters, from a backup.
 Nothing rolls out until you run: pacectl rollout resume
+It first asks the voters that the backup lists, and refuses while they have a leader.
 
 With --to, log in to a Linux host over ssh, install pace-node, and make the host the only voter.
 Then confirm it with your signing key, so that all machines follow it, and use it from now on.
@@ -51,12 +54,13 @@ func restoreCmd(s *session.Session) *cobra.Command {
 	flags.StringArrayVar(&options.firewallAllow, "firewall-allow", nil,
 		"with --to: open the host's firewall to `NETWORK`; may be repeated")
 	flags.StringVar(&options.from, "from", "", "with --to: take the program from `FOLDER`/linux-ARCH")
-	flags.BoolVar(&options.force, "force", false, "with --to: overrule a voter that leads, or has a newer state")
+	flags.BoolVar(&options.force, "force", false, "overrule a voter that leads, or has a newer state")
 	addKeyFlag(flags, &options.keyFile)
 	cmd.MarkFlagsMutuallyExclusive("check", "to")
+	cmd.MarkFlagsMutuallyExclusive("check", "force")
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		needTo := []string{"address", "firewall-allow", "from", "force", "key"}
+		needTo := []string{"address", "firewall-allow", "from", "key"}
 		switch {
 		case s.Via.Host != "":
 			return ui.UsageError("To restore on another machine, use --to=HOST.", "restore takes no --via")
@@ -85,6 +89,9 @@ func restoreCmd(s *session.Session) *cobra.Command {
 			return restoreTo(s, file, passphrase, options)
 		}
 		done, err := s.Machine.Restore(s.Ctx, file, passphrase, func(backup api.RestorePreview) error {
+			if err := refuseWorkingFleet(s, backup, s.Machine.OwnKeys(), options.force); err != nil {
+				return err
+			}
 			return confirmRestore(s.UI, backup, *yes)
 		})
 		return s.UI.Done(&done, err)
@@ -131,6 +138,22 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 		return ui.ExitStatus(config.ExitFailed)
 	}
 	return err
+}
+
+// refuseWorkingFleet fails if one of the backup's voters has a leader, unless force is set.
+// own has the keys of the machine that gets the backup.
+func refuseWorkingFleet(s *session.Session, backup api.RestorePreview, own []identity.PublicKey, force bool) error {
+	if force {
+		return nil
+	}
+	address, err := s.Machine.FindWorkingVoter(s.Ctx, backup, own)
+	if address == "" {
+		return err
+	}
+	return ui.Refusal(api.CodeRefusedByRule,
+		"To test the backup, run: pacectl restore --check FILE. "+
+			"To replace that fleet, and lose all changes since the backup, stop its voters or add --force.",
+		"nothing was changed, because the fleet still works: its machine at %s has a leader", display.Word(address))
 }
 
 func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error {
