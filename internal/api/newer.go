@@ -27,7 +27,7 @@ type RecoveryStatus struct {
 	More int `json:"more,omitempty"`
 	// Unreported counts the machines that have not told this leader what they have.
 	Unreported int `json:"unreported"`
-	// Paused is true until an operator ends the pause that the recovery has started. A rollback does not end it.
+	// Paused is true until an operator ends the pause after a recovery or lost changes. A rollback does not end it.
 	Paused bool `json:"paused,omitempty"`
 	// Takeover names the voter whose backup was restored, and the new machine that has taken its place.
 	// It is absent if the fleet was never restored from a backup.

@@ -51,6 +51,7 @@ var logSentences = map[string]string{
 	fleet.ActionSetSecret:           "A secret was set: {detail}{signed}",
 	fleet.ActionRemoveSecret:        "The secret {detail} was removed",
 	fleet.ActionRecover:             "{name} recovered the fleet",
+	fleet.ActionChangesLost:         "{name} had changes that the only voter has lost",
 	fleet.ActionMergeInto:           "The fleet began to merge into the fleet {detail}",
 	fleet.ActionSigners:             "The signers changed{signed}: {detail}",
 	fleet.ActionPush:                "A push{signed}: {detail}",

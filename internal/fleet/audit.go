@@ -48,6 +48,8 @@ const (
 	ActionRecover   = "recover"
 	ActionMergeInto = "merge-into"
 
+	ActionChangesLost = "changes-lost" // its machines have had changes that the only voter has lost
+
 	ActionSet          = "set"
 	ActionLabel        = "label"
 	ActionSetSecret    = "set-secret"

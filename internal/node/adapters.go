@@ -48,6 +48,8 @@ func (a fleetAdapter) Describe() api.View            { return a.manager.Describe
 func (a fleetAdapter) RefusesWork() string           { return a.manager.RefusesWork() }
 func (a fleetAdapter) Clones() map[string]bool       { return a.manager.Clones() }
 func (a fleetAdapter) StaleEpoch() map[string]bool   { return a.manager.StaleEpoch() }
+func (a fleetAdapter) PausedByLoss() bool            { return a.manager.Status().PausedByLoss() }
+func (a fleetAdapter) LostSince() uint64             { return a.manager.Status().Loss.Since }
 func (a fleetAdapter) Restored() bool                { return a.manager.Restored() }
 func (a fleetAdapter) CheckRestoreConfirmed() error  { return a.manager.CheckRestoreConfirmed() }
 func (a fleetAdapter) ResumedEarly() bool            { return a.manager.Status().ResumedEarly }

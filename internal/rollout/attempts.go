@@ -242,7 +242,8 @@ func (l *leader) follow(ctx context.Context, t *attempt) {
 
 		order, request := api.OrderWatch, t.order
 		request.RolledBack = planner.IsRolledBack(v, &m)
-		t.withdrawn = !planner.MayStart(v, &m)
+		// After a loss of changes, m may be a removed machine that is back.
+		t.withdrawn = !planner.MayStart(v, &m) || l.node.PausedByLoss()
 		if !t.started && !t.withdrawn && t.obstacle == "" { // Otherwise, only ask how the attempt is going.
 			if complete, err := l.withInputs(ctx, t.order, v, &m); err != nil {
 				t.obstacle = err.Error()

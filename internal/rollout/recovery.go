@@ -83,11 +83,20 @@ func (l *leader) saveLostRemovals(ctx context.Context) error {
 	return nil
 }
 
-// DescribeRecovery says what machines have that is newer than v. It is nil unless this node leads a recovered fleet.
+// awaitsCheck reports whether the rollout is paused because the fleet has returned to an old state.
+func (s *Service) awaitsCheck(v *fleet.View) bool {
+	return v.Recovery().Paused || s.node.PausedByLoss()
+}
+
+// DescribeRecovery says what machines have that is newer than v. It is nil unless this node leads a fleet that was
+// recovered, or is paused after a loss.
 func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 	l := s.leader.Load()
-	if l == nil || !v.Recovered() {
+	if l == nil || !(v.Recovered() || s.awaitsCheck(v)) {
 		return nil
+	}
+	if !v.Recovered() { // The leader surveys the machines only after a recovery.
+		return &api.RecoveryStatus{Newer: []api.NewerData{}, Paused: true}
 	}
 
 	// A machine has reported once the leader also knows its latest attempt, which may have failed.
@@ -120,7 +129,7 @@ func (s *Service) DescribeRecovery(v *fleet.View) *api.RecoveryStatus {
 
 	status := &api.RecoveryStatus{
 		Newer: []api.NewerData{}, More: max(len(items)-maxNewer, 0), Unreported: len(unreported),
-		Paused: v.Recovery().Paused, Takeover: v.Takeover(),
+		Paused: s.awaitsCheck(v), Takeover: v.Takeover(),
 	}
 	for _, item := range items[:min(len(items), maxNewer)] {
 		newer := api.NewerData{Kind: item.kind, Name: item.name, Machines: len(holders[item])}

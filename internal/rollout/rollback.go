@@ -54,8 +54,8 @@ func (s *Service) Rollback(ctx context.Context, from api.Sender, request api.Rol
 
 	// End a pause, because it would also hold back the rollback. Do that only after the push has replaced the bad one,
 	// so that the bad push does not spread in between.
-	// Keep the pause of a recovery. Its end makes a restored voter trust the backup's signers, even removed ones.
-	if v := s.node.View(); v.Bool(fleet.SettingRolloutPaused) && !v.Recovery().Paused {
+	// Keep the pause of a recovery or a loss. Removed machines may be back, and a backup may list removed signers.
+	if v := s.node.View(); v.Bool(fleet.SettingRolloutPaused) && !s.awaitsCheck(v) {
 		_, err = s.Resume(ctx, from, api.ResumeRequest{})
 	}
 	return api.None{}, err

@@ -55,6 +55,10 @@ type Node interface {
 	Source(id string) netip.Addr
 	// StaleEpoch returns the ids of the machines that have not followed the fleet's last recovery.
 	StaleEpoch() map[string]bool
+	// PausedByLoss reports whether the rollout is paused because the only voter has lost changes, as after a snapshot.
+	PausedByLoss() bool
+	// LostSince returns a revision up to which the state is older than that loss. It is 0 if that is unknown.
+	LostSince() uint64
 	// Clones returns the ids of the members whose key several running machines use.
 	Clones() map[string]bool
 	// UsesHelper reports whether machines should have values from a helper, or from --provision-default.

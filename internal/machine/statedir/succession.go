@@ -36,6 +36,19 @@ type Succession struct {
 	RestoredAt int64 `json:"restored_at,omitempty"`
 	// ResumedEarly says that the rollout was resumed before the restore was confirmed, and has not been paused since.
 	ResumedEarly bool `json:"resumed_early,omitempty"`
+
+	Loss Loss `json:"loss,omitzero"`
+}
+
+// Loss is what a voter knows about changes that the fleet has lost, as when the only voter returns to a snapshot.
+type Loss struct {
+	// Since is the revision at the only voter's earliest start after which not all members have followed it.
+	// The disk may have returned to a snapshot at that start. It is 0 if there is no such start.
+	Since uint64 `json:"since,omitempty"`
+
+	// These two come from the fleet's audit log, which drops its old entries.
+	Paused    bool     `json:"paused,omitempty"`    // the rollout is paused because of the loss
+	Witnesses []string `json:"witnesses,omitempty"` // the sorted ids of the members that have caused such a pause
 }
 
 // VoterToFollow names the voter that this machine must follow, by that voter's machine key.
@@ -68,6 +81,7 @@ func (s Succession) clone() Succession {
 		s.FormerVoter = new(*s.FormerVoter)
 	}
 	s.FormerLabels.Labels = maps.Clone(s.FormerLabels.Labels)
+	s.Loss.Witnesses = slices.Clone(s.Loss.Witnesses)
 	s.Signers = slices.Clone(s.Signers)
 	s.FormerAddresses = slices.Clone(s.FormerAddresses)
 	return s

@@ -1,0 +1,129 @@
+package membership
+
+// An only voter that has lost changes pauses the rollout, as a recovery does, because removed machines may be back.
+// A witness may lie, so each member can cause only one pause. With several voters, a witness only causes a warning.
+//
+// The pause is the ordinary setting. Its reason is an entry in the audit log, which all voters get and all versions
+// can read. That log drops its old entries, so each voter also saves the reason in its record.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/machine/statedir"
+	"pace-node/internal/util/slicesx"
+)
+
+const (
+	// lossRetry is the wait after the pause could not be committed.
+	lossRetry = 5 * time.Second
+	// witnessesPerCommand keeps a command within fleet.MaxCommand.
+	witnessesPerCommand = 256
+)
+
+// PausedByLoss reports whether the fleet has lost changes, and no operator has resumed the rollout since.
+func (status *Status) PausedByLoss() bool {
+	for entry := range status.Fleet.AuditBackward() {
+		switch entry.What {
+		case fleet.ActionChangesLost:
+			return true
+		case fleet.ActionQueueResume:
+			return false
+		}
+	}
+	return status.Loss.Paused && status.Fleet.Bool(fleet.SettingRolloutPaused)
+}
+
+// uncheckedStart returns the new value of Loss.Since. Secrets that were set after that revision wait during a pause.
+// The latest start is not enough, because the voter may restart again before a witness returns.
+func (status *Status) uncheckedStart() uint64 {
+	r := status.Replica
+	if r.Raft == nil || r.Raft.AloneSince() == 0 || r.allFollowed.Load() {
+		return 0
+	}
+
+	since := cmp.Or(status.Loss.Since, r.Raft.AloneSince())
+	for member := range status.Fleet.ReadMembers() {
+		if follows, _ := r.fed.Load(member.ID); follows != true && member.ID != status.NodeID {
+			return since
+		}
+	}
+	if status.PausedByLoss() || len(status.Witnesses()) > 0 {
+		return since
+	}
+	r.allFollowed.Store(true)
+	return 0
+}
+
+// currentLoss returns the saved pause and its witnesses, updated from the fleet's state.
+func (status *Status) currentLoss() statedir.Loss {
+	ids := slices.Clone(status.Loss.Witnesses)
+	for entry := range status.Fleet.AuditBackward() {
+		if entry.What == fleet.ActionChangesLost {
+			ids = append(ids, slicesx.Map(entry.Machines, func(m fleet.AuditMachine) string { return m.ID })...)
+		}
+	}
+	slices.Sort(ids)
+
+	loss := statedir.Loss{Paused: status.PausedByLoss()}
+	for _, id := range slices.Compact(ids) {
+		if _, isMember := status.Fleet.Member(id); isMember {
+			loss.Witnesses = append(loss.Witnesses, id)
+		}
+	}
+	return loss
+}
+
+// pauseAfterLoss acts on each new witness, for one term of leadership.
+func (m *Manager) pauseAfterLoss(ctx context.Context, status *Status) {
+	for {
+		var retry <-chan time.Time
+		if err := status.Replica.commitPause(ctx); err != nil && ctx.Err() == nil {
+			m.Env.Limited.Warn("loss", "Cannot pause the rollout after a loss of changes. Retrying",
+				"error", err.Error())
+			retry = time.After(lossRetry)
+		}
+		if !status.Replica.witnessed.Wait(ctx, retry) {
+			return
+		}
+	}
+}
+
+// commitPause logs the witnesses that have not caused a pause yet, and then pauses.
+// In this order, the next leader finishes the job after a crash.
+func (r *Replica) commitPause(ctx context.Context) error {
+	m := r.manager
+	witnesses := r.witnesses()
+
+	if status := m.Status(); len(status.Fleet.Voters()) == 1 {
+		earlier := status.currentLoss().Witnesses
+		fresh := slicesx.Filter(witnesses, func(id string) bool {
+			_, isEarlier := slices.BinarySearch(earlier, id)
+			return !isEarlier
+		})
+		group := fmt.Sprint(r.Opened.Unix()) // The witnesses of one loss share one entry.
+		for ids := range slices.Chunk(fresh, witnessesPerCommand) {
+			entry := fleet.AuditMany{What: fleet.ActionChangesLost, Group: group, Machines: ids}
+			if _, err := m.Propose(ctx, fleet.Command{Payload: entry}); err != nil {
+				return err
+			}
+		}
+	}
+
+	status := m.Status()
+	if !status.PausedByLoss() {
+		return nil
+	}
+	for _, id := range witnesses {
+		r.inPause.Store(id, true)
+	}
+	if status.Fleet.Bool(fleet.SettingRolloutPaused) {
+		return nil
+	}
+	_, err := m.Propose(ctx, fleet.Command{Payload: fleet.Set{Name: fleet.SettingRolloutPaused, Value: "true"}})
+	return err
+}
