@@ -89,7 +89,7 @@ func restoreCmd(s *session.Session) *cobra.Command {
 			return restoreTo(s, file, passphrase, options)
 		}
 		done, err := s.Machine.Restore(s.Ctx, file, passphrase, func(backup api.RestorePreview) error {
-			if err := refuseWorkingFleet(s, backup, s.Machine.OwnKeys(), options.force); err != nil {
+			if err := refuseWorkingFleet(s, file, backup, s.Machine.OwnKeys(), options.force); err != nil {
 				return err
 			}
 			return confirmRestore(s.UI, backup, *yes)
@@ -142,7 +142,9 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 
 // refuseWorkingFleet fails if one of the backup's voters has a leader, unless force is set.
 // own has the keys of the machine that gets the backup.
-func refuseWorkingFleet(s *session.Session, backup api.RestorePreview, own []identity.PublicKey, force bool) error {
+func refuseWorkingFleet(
+	s *session.Session, file *os.File, backup api.RestorePreview, own []identity.PublicKey, force bool,
+) error {
 	if force {
 		return nil
 	}
@@ -151,8 +153,8 @@ func refuseWorkingFleet(s *session.Session, backup api.RestorePreview, own []ide
 		return err
 	}
 	return ui.Refusal(api.CodeRefusedByRule,
-		"To test the backup, run: pacectl restore --check FILE. "+
-			"To replace that fleet, and lose all changes since the backup, stop its voters or add --force.",
+		"To restore anyway, stop that fleet's voters, or add --force. "+
+			"To only test the backup, run: pacectl restore --check "+display.Argument(file.Name()),
 		"nothing was changed, because the fleet still works: its machine at %s has a leader", display.Word(address))
 }
 
