@@ -77,7 +77,7 @@ func stopAllBut(s *sim.Sim, last *sim.Machine) {
 	}
 }
 
-func TestDemotionEndsOnceTheLeaderIsBack(t *testing.T) {
+func TestDemotionEndsOnceTheLeaderIsBack_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		_, a, b, c := newVoters(s)
 		demotions["demoted"](s, a, b, c)

@@ -107,7 +107,7 @@ func TestRemovedMachineGetsNoNewSecretAfterARestore(t *testing.T) {
 	})
 }
 
-func TestEachMemberCausesOnlyOnePause(t *testing.T) {
+func TestEachMemberCausesOnlyOnePause_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow(changesLost)
 		voter, liar := s.Pair()
