@@ -25,7 +25,7 @@ type Filter struct {
 // clean validates the patterns, and writes them like the names in the archive: ./docs/ becomes docs, and
 // separators become forward slashes.
 func (f Filter) clean() (cleaned Filter, err error) {
-	tidy := func(pattern string) string { return path.Clean(filepath.ToSlash(pattern)) }
+	tidy := func(pattern string) string { return path.Clean(filepath.ToSlash(joinAccents(pattern))) }
 	for _, pattern := range f.Exclude {
 		if strings.Contains(pattern, "**") {
 			return f, fmt.Errorf("%q cannot use **; a pattern without a slash matches in every folder", pattern)
@@ -64,7 +64,7 @@ func newMatcher(filter Filter, folder string) (*matcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	typed := path.Clean(filepath.ToSlash(folder))
+	typed := path.Clean(filepath.ToSlash(joinAccents(folder)))
 	return &matcher{Filter: cleaned, typed: typed, excluded: map[string]bool{}, included: map[string]bool{}}, nil
 }
 
@@ -75,7 +75,7 @@ func newMatcher(filter Filter, folder string) (*matcher, error) {
 func (f *walkedFolder) applyFilter(name string, isFolder bool) (leaveOut bool) {
 	match := f.filter.matchInclude(name)
 	excluded := f.filter.matchExclude(name)
-	gitIgnores := within(f.git.ignored, name)
+	gitIgnores := f.git.within(f.git.ignored, name)
 
 	switch {
 	case excluded:
@@ -110,7 +110,7 @@ const (
 // matchInclude compares a path with all patterns of Include, and records those that match.
 func (m *matcher) matchInclude(name string) includeMatch {
 	best := includesNothing
-	parts := strings.Split(name, "/")
+	parts := strings.Split(joinAccents(name), "/")
 	for _, pattern := range m.Include {
 		wanted := m.globs[pattern]
 		matches := wanted.startsLike(parts)
@@ -166,7 +166,7 @@ func (m *matcher) matchExclude(name string) (excluded bool) {
 // starts with a slash only at the top. A pattern may also start with the packed folder's name, as a shell completes it.
 // So in "pacectl push site", the patterns notes.txt, /notes.txt and site/notes.txt all match the name notes.txt.
 func (m *matcher) matches(pattern, name string) bool {
-	wanted, parts := m.globs[pattern], strings.Split(name, "/")
+	wanted, parts := m.globs[pattern], strings.Split(joinAccents(name), "/")
 	if !strings.Contains(pattern, "/") {
 		return wanted.matches(parts[len(parts)-1:])
 	}

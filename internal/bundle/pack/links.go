@@ -56,12 +56,13 @@ func refuseTrackedLinks(typed string, linksLeft int) error {
 }
 
 // isTracked reports whether git tracks the file with this name in folder.
-// It ignores upper and lower case, because the file systems of Windows and macOS usually do.
+// It ignores upper and lower case, and how accents are stored, because the file system of a Mac usually does.
 func isTracked(folder, name string) (bool, error) {
 	r, ok, err := checkoutAround(folder)
 	if !ok {
 		return false, err
 	}
 	tracked, err := r.list("ls-files", "-z")
-	return slices.ContainsFunc(tracked, func(file string) bool { return strings.EqualFold(file, name) }), err
+	isSame := func(file string) bool { return strings.EqualFold(joinAccents(file), joinAccents(name)) }
+	return slices.ContainsFunc(tracked, isSame), err
 }

@@ -40,7 +40,7 @@ func (f *loadedFolder) checkVaultPasswords() {
 		}
 
 		hasUsualName := vaultPasswordName().MatchString(entry.Name) && !samplePath().MatchString(entry.Name)
-		if hasUsualName || slices.Contains(f.vaultPasswords, entry.Name) {
+		if hasUsualName || slices.Contains(f.vaultPasswords, f.git.key(entry.Name)) {
 			f.refuse(entry.Name, errVaultPassword)
 		}
 	}
@@ -78,7 +78,7 @@ func (f *loadedFolder) addVaultPasswords(files []string) {
 	for _, file := range files {
 		if target, err := filepath.EvalSymlinks(file); err == nil {
 			name, _ := filepath.Rel(f.folder, target) // A name outside the folder matches no entry.
-			f.vaultPasswords = append(f.vaultPasswords, filepath.ToSlash(name))
+			f.vaultPasswords = append(f.vaultPasswords, f.git.key(filepath.ToSlash(name)))
 		}
 	}
 }

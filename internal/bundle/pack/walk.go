@@ -76,7 +76,7 @@ func (f *openedFolder) validEntry(name string, found fs.DirEntry) (*tar.Header, 
 	if strings.EqualFold(name, signed.FileList) {
 		return nil, errors.New("this name is reserved for the signed list; delete the file")
 	}
-	if f.git.tracked[name].unmerged {
+	if f.git.file(name).unmerged {
 		return nil, errors.New("it has a merge conflict; resolve that, and add the file to git")
 	}
 	return entry, nil
@@ -90,11 +90,6 @@ func skip(found fs.DirEntry) error {
 	return nil
 }
 
-// within reports whether a relative path or one of its parents is in a set.
-func within(set map[string]bool, name string) bool {
-	return set[name] || (name != "." && within(set, path.Dir(name)))
-}
-
 // enter asks git about a subfolder that git's earlier answers do not cover. There are two such cases: the subfolder is
 // a repository of its own, or it has a .gitignore but belongs to no repository. An empty submodule is an error.
 func (f *openedFolder) enter(name string) error {
@@ -102,12 +97,12 @@ func (f *openedFolder) enter(name string) error {
 	if exists(filepath.Join(folder, ".git")) {
 		return f.enterRepository(folder, name)
 	}
-	coveredByGit := within(f.git.asked, name)
+	coveredByGit := f.git.within(f.git.asked, name)
 	if !coveredByGit && exists(filepath.Join(folder, ".gitignore")) {
 		return f.git.addWithoutRepository(folder, name+"/")
 	}
 
-	if f.git.tracked[name].mode != gitSubmodule {
+	if f.git.file(name).mode != gitSubmodule {
 		return nil
 	}
 	if files, _ := os.ReadDir(folder); len(files) == 0 { // An unreadable submodule is refused too.
@@ -124,7 +119,7 @@ func (f *openedFolder) enterRepository(folder, name string) error {
 	}
 
 	// The outer repository does not report changed files in a submodule, so ask the submodule. See hasChanges.
-	if f.git.tracked[name].mode == gitSubmodule && !f.origin.Uncommitted {
+	if f.git.file(name).mode == gitSubmodule && !f.origin.Uncommitted {
 		f.origin.Uncommitted, err = r.hasChanges()
 		if err != nil {
 			return err
@@ -150,7 +145,7 @@ func (f *openedFolder) describe(name string, found fs.DirEntry) (*tar.Header, er
 		return f.link(name, target), err
 	case !info.Mode().IsRegular():
 		entry.Typeflag = tar.TypeFifo // CheckEntry refuses it.
-	case !f.knowsModes && f.git.tracked[name].mode == gitLink: // Git for Windows puts the target in a plain file.
+	case !f.knowsModes && f.git.file(name).mode == gitLink: // Git for Windows puts the target in a plain file.
 		target, err := f.root.ReadFile(name)
 		return f.link(name, string(target)), err
 	default:
@@ -164,8 +159,8 @@ func (f *openedFolder) describe(name string, found fs.DirEntry) (*tar.Header, er
 func (f *openedFolder) modeOf(name string, info fs.FileInfo) int64 {
 	const ownerMayExecute = 0o100
 	executable := f.knowsModes && info.Mode()&ownerMayExecute != 0
-	if file, tracked := f.git.tracked[name]; tracked {
-		executable = file.mode == gitExecutable
+	if mode := f.git.file(name).mode; mode != "" {
+		executable = mode == gitExecutable
 	}
 
 	// The bundle's own scripts, such as apply and check, are always executable.

@@ -1,0 +1,58 @@
+//go:build unix
+
+package pack_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+
+	"pace-node/internal/bundle/pack"
+	"pace-node/test/bundletest"
+)
+
+const (
+	joined = "Z\u00fcrich"
+	apart  = "Zu\u0308rich"
+)
+
+// imitateMacGit makes git list names with joined accents, as it does on a Mac.
+func imitateMacGit(t *testing.T) {
+	git, err := exec.LookPath("git")
+	check(t, err)
+	bin := t.TempDir()
+	script := fmt.Sprintf("#!/bin/sh\ncase $* in *ls-files*) ;; *) exec %[1]q \"$@\";; esac\n"+
+		"%[1]q \"$@\" | tr '\\0' '\\n' | sed s/%s/%s/g | tr '\\n' '\\0'\n", git, apart, joined)
+	check(t, os.WriteFile(bin+"/git", []byte(script), 0o755))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+}
+
+func TestNamesMatchHoweverTheirAccentsAreStored(t *testing.T) {
+	folder := bundletest.Folder(t, files{"apply": "", apart + "/.env": "", apart + "/tool": "", apart + "/notes": ""})
+	shell(t, folder, "git init -q; echo .env >.git/info/exclude; git add .; git update-index --chmod=+x */tool")
+	filter := pack.Filter{Exclude: []string{joined + "/notes"}}
+	want := files{"apply": "755", apart: "755", apart + "/tool": "755"}
+
+	packed, err := pack.Folder(folder, filter)
+	equal(t, entries(t, packed, err), want)
+
+	imitateMacGit(t)
+	packed, err = pack.Folder(folder, filter)
+	equal(t, entries(t, packed, err), want)
+
+	packed, err = pack.Folder(folder, pack.Filter{Include: []string{joined + "/.env"}})
+	check(t, err)
+	equal(t, packed.Forced, []string{apart + "/.env"})
+}
+
+func TestTwoSpellingsMayBeTwoFiles(t *testing.T) {
+	folder := bundletest.Folder(t, files{"apply": "", apart: "", joined: ""})
+	if found, _ := os.ReadDir(folder); len(found) < 3 {
+		t.Skip("this file system takes them for one file")
+	}
+	shell(t, folder, "git init -q; echo "+joined+" >.git/info/exclude")
+
+	packed, err := pack.Folder(folder, pack.Filter{})
+	equal(t, entries(t, packed, err), files{"apply": "755", apart: "644"})
+}
