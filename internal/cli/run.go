@@ -37,7 +37,7 @@ const inputPatience = 500 * time.Millisecond
 type runOptions struct {
 	keyFile string
 	folder  string
-	exclude []string
+	filter  pack.Filter
 	batch   int
 	timeout time.Duration
 }
@@ -69,8 +69,7 @@ func runCmd(s *session.Session) *cobra.Command {
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.folder, "folder", "", "run the command in a temporary copy of `DIR`; nothing is pushed")
-	flags.StringArrayVar(&options.exclude, "exclude", nil,
-		"with --folder: leave out the paths that match `PATTERN`; may be repeated")
+	addFilterFlags(flags, &options.filter)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
 		"kill the command after `DURATION`, at most "+display.Span(signed.MaxCommandTimeout))
@@ -104,8 +103,8 @@ const runHint = "Nothing was run. For help, run: pacectl run --help"
 func (o runOptions) validate(argv []string) error {
 	line := strings.Join(argv, " ")
 	switch {
-	case len(o.exclude) > 0 && o.folder == "":
-		return ui.UsageError(runHint, "--exclude leaves out files, and needs --folder")
+	case len(o.filter.Exclude)+len(o.filter.Include) > 0 && o.folder == "":
+		return ui.UsageError(runHint, "--exclude and --include choose files, and need --folder")
 	case o.batch < 0:
 		return ui.UsageError(runHint, "--batch cannot be negative")
 	case o.timeout <= 0 || o.timeout > signed.MaxCommandTimeout:
@@ -122,7 +121,7 @@ func (o runOptions) validate(argv []string) error {
 
 // runCommand signs argv, and runs it on the machines that words select.
 func runCommand(s *session.Session, words, argv []string, options runOptions) error {
-	archive, err := packForRun(s, options.folder, options.exclude)
+	archive, err := packForRun(s, options.folder, options.filter)
 	if err != nil {
 		return err
 	}
@@ -228,12 +227,12 @@ func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) 
 }
 
 // packForRun returns the archive of --folder, or nil without one. It has the same files that a push would have.
-func packForRun(s *session.Session, folder string, exclude []string) ([]byte, error) {
+func packForRun(s *session.Session, folder string, filter pack.Filter) ([]byte, error) {
 	if folder == "" {
 		return nil, nil
 	}
 
-	filter, err := withFilterOfFolder(s, folder, pack.Filter{Exclude: exclude})
+	filter, err := withFilterOfFolder(s, folder, filter)
 	if err != nil {
 		return nil, err
 	}

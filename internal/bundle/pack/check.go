@@ -20,10 +20,13 @@ type checkedFolder struct {
 }
 
 // check validates the bundle as a whole: its size, its apply script, its included files and its file names.
-// It returns an error only if the bundle is too large. All other problems become obstacles.
+// It returns an error only if the bundle is too large, or git fails. All other problems become obstacles.
 func check(walked *walkedFolder, written paceyaml.List) (*checkedFolder, error) {
 	f := &checkedFolder{walkedFolder: walked, written: written, systems: walked.systemsFor(written)}
 	if err := f.checkSize(); err != nil {
+		return nil, err
+	}
+	if err := f.checkOtherRules(); err != nil {
 		return nil, err
 	}
 	f.checkApply()

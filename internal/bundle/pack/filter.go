@@ -151,6 +151,12 @@ func excludeFlag(name string) string {
 	return display.Argument("--exclude=/" + patternEscaper.Replace(name))
 }
 
+// includeOrExclude returns the advice for a path that only the operator can decide about.
+func includeOrExclude(name string) string {
+	return fmt.Sprintf("leave it out with %s, or let every machine read it with %s",
+		excludeFlag(name), display.Argument("--include=/"+patternEscaper.Replace(name)))
+}
+
 // matchExclude compares a path with all patterns of Exclude, and records those that match.
 func (m *matcher) matchExclude(name string) (excluded bool) {
 	for _, pattern := range m.Exclude {

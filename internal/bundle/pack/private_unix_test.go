@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"pace-node/internal/bundle/pack"
@@ -55,4 +56,34 @@ func TestTwoSpellingsMayBeTwoFiles(t *testing.T) {
 
 	packed, err := pack.Folder(folder, pack.Filter{})
 	equal(t, entries(t, packed, err), files{"apply": "755", apart: "644"})
+}
+
+func TestIgnoredFolderNeedsADecisionForWhatOtherRulesIgnore(t *testing.T) {
+	for name, rules := range map[string]string{
+		"folder":      `printf 'build/\n.env\nvendor/\n*.pyc\n__pycache__/\n' >.gitignore`,
+		"all files":   `printf '.env\r\n\r\nvendor/\r\n*.env\r\n!ok.env\r\nout/build/*\r\n' >.gitignore`,
+		"two rules":   `printf '/.env\n**/.env\nvendor\n' >out/.gitignore; printf 'out/\n*\n' >.gitignore`,
+		"uncommitted": `printf 'out/build/**\n.env\n' >>.git/info/exclude; echo vendor >>"$XDG_CONFIG_HOME/git/ignore"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("XDG_CONFIG_HOME", bundletest.Folder(t, files{"git/ignore": ""}))
+			top := t.TempDir()
+			shell(t, top, "git init -q; mkdir -p out/build/vendor/lib out/build/app/__pycache__; "+rules+`
+				cd out/build; touch apply ok.env .env app/.env app/__pycache__/a.pyc vendor/a vendor/lib/b`)
+			folder := top + "/out/build"
+			equal(t, obstacles(t, folder, "*.pyc"), []string{".env", "app/.env", "vendor"})
+
+			filter := pack.Filter{Exclude: []string{".env", "*.pyc"}, Include: []string{"vendor/lib"}}
+			if _, err := pack.ForRun(folder, filter); err == nil || !strings.HasPrefix(err.Error(), "vendor/a:") {
+				t.Errorf("got %v, want vendor/a to be refused", err)
+			}
+
+			filter.Include = []string{"/vendor"}
+			packed, err := pack.Folder(folder, filter)
+			equal(t, entries(t, packed, err), files{
+				"apply": "755", "ok.env": "644", "app": "755", "app/__pycache__": "755",
+				"vendor": "755", "vendor/a": "644", "vendor/lib": "755", "vendor/lib/b": "644",
+			})
+		})
+	}
 }

@@ -32,6 +32,7 @@ var (
 // repository runs git in one folder of a checkout.
 type repository struct {
 	folder string
+	top    string // of the checkout; openRepository sets it
 	flags  []string
 }
 
@@ -74,7 +75,7 @@ func openCheckout(top, folder string) (repository, error) {
 // openRepository returns a repository in which all of git's filters are off. That includes the operator's own filters,
 // because they may run a script from the checkout.
 func openRepository(gitDir, top, folder string) (repository, error) {
-	r := repository{folder: folder, flags: []string{"--git-dir=" + gitDir, "--work-tree=" + top}}
+	r := repository{folder: folder, top: top, flags: []string{"--git-dir=" + gitDir, "--work-tree=" + top}}
 	settings, err := r.list("config", "-z", "--list")
 	if err != nil {
 		return repository{}, err
@@ -103,8 +104,19 @@ func (r repository) hasChanges() (bool, error) {
 
 // list runs a git command that has the flag -z, and returns its records.
 func (r repository) list(args ...string) ([]string, error) {
-	out, err := r.git(args...)
+	return r.listWithInput(nil, args...)
+}
+
+// listWithInput is list for a command that also reads records.
+func (r repository) listWithInput(records []string, args ...string) ([]string, error) {
+	out, err := r.gitWithInput(strings.Join(records, "\x00"), args...)
 	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+}
+
+// answer returns the line that a git command prints, or "" if it fails, as for a missing setting.
+func (r repository) answer(args ...string) string {
+	out, _ := r.git(args...)
+	return strings.TrimSpace(out)
 }
 
 // git runs git, and returns its output.
