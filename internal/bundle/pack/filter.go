@@ -126,6 +126,12 @@ func (m *matcher) matchInclude(name string) includeMatch {
 	return best
 }
 
+// includesByName reports whether a pattern of Include matches a path itself, and not only one of its parents.
+func (m *matcher) includesByName(name string) bool {
+	parts := strings.Split(joinAccents(name), "/")
+	return slices.ContainsFunc(m.Include, func(pattern string) bool { return m.globs[pattern].matches(parts) })
+}
+
 // checkIncluded refuses each pattern of Include that has matched nothing. Include is for files that git ignores,
 // such as downloaded Ansible roles. A fresh clone lacks those files, so its bundle would be incomplete.
 // Exclude wins here too, so an operator can go on without those files.

@@ -87,3 +87,26 @@ func TestIgnoredFolderNeedsADecisionForWhatOtherRulesIgnore(t *testing.T) {
 		})
 	}
 }
+
+func TestUnlockedFilesOfGitCryptAreRefused(t *testing.T) {
+	top := bundletest.Folder(t, files{
+		".gitattributes": "*.key filter=git-crypt\nteam/** filter=git-crypt-team\n*.iso filter=lfs\napply filter=\n",
+		".gitignore":     "build/\n",
+		"apply":          "", "db.key": "plain", "locked.key": "\x00GITCRYPT\x00abc", "a.iso": "plain",
+		"team/new":    "plain",
+		"build/apply": "", "build/copy.key": "plain",
+	})
+	shell(t, top, "git init -q; git add db.key; git config filter.git-crypt.required true")
+	equal(t, obstacles(t, top), []string{"db.key", "team/new"})
+	equal(t, obstacles(t, top+"/build"), []string{"copy.key"})
+
+	if _, err := pack.ForRun(top, pack.Filter{Include: []string{"db.key", "team"}}); err == nil {
+		t.Error("a file was packed, although only its folder is included")
+	}
+	_, err := pack.Folder(top, pack.Filter{Include: []string{"db.key", "team/*"}})
+	check(t, err)
+
+	// A copy of the checkout has the same plain text.
+	shell(t, top, `rm -rf .git .gitignore build; printf '\0GITCRYPTKEY\0' >exported`)
+	equal(t, obstacles(t, top), []string{"db.key", "exported", "team/new"})
+}

@@ -133,5 +133,5 @@ func (f *loadedFolder) inspect(entry *tar.Header, content []byte) error {
 	// Run both checks even if the first fails, because each records what it finds.
 	contentErr := f.checkContent(entry.Name, content)
 	reviewErr := f.reviewFile(entry.Name, content)
-	return cmp.Or(contentErr, reviewErr)
+	return cmp.Or(contentErr, f.checkUnlocked(entry.Name, content), reviewErr)
 }

@@ -110,7 +110,10 @@ func (r repository) list(args ...string) ([]string, error) {
 // listWithInput is list for a command that also reads records.
 func (r repository) listWithInput(records []string, args ...string) ([]string, error) {
 	out, err := r.gitWithInput(strings.Join(records, "\x00"), args...)
-	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
+	if out == "" {
+		return nil, err
+	}
+	return strings.Split(strings.TrimSuffix(out, "\x00"), "\x00"), err
 }
 
 // answer returns the line that a git command prints, or "" if it fails, as for a missing setting.

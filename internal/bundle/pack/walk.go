@@ -91,14 +91,14 @@ func skip(found fs.DirEntry) error {
 }
 
 // enter asks git about a subfolder that git's earlier answers do not cover. There are two such cases: the subfolder is
-// a repository of its own, or it has a .gitignore but belongs to no repository. An empty submodule is an error.
+// a repository of its own, or it has rules for git but belongs to no repository. An empty submodule is an error.
 func (f *openedFolder) enter(name string) error {
 	folder := filepath.Join(f.folder, name)
 	if exists(filepath.Join(folder, ".git")) {
 		return f.enterRepository(folder, name)
 	}
 	coveredByGit := f.git.within(f.git.asked, name)
-	if !coveredByGit && exists(filepath.Join(folder, ".gitignore")) {
+	if !coveredByGit && hasOwnRules(folder) {
 		return f.git.addWithoutRepository(folder, name+"/")
 	}
 
