@@ -110,3 +110,44 @@ func TestUnlockedFilesOfGitCryptAreRefused(t *testing.T) {
 	shell(t, top, `rm -rf .git .gitignore build; printf '\0GITCRYPTKEY\0' >exported`)
 	equal(t, obstacles(t, top), []string{"db.key", "exported", "team/new"})
 }
+
+func TestPrivateSourceNeedsAMode(t *testing.T) {
+	const one, all = "{from: conf/a, to: /a}", "{from: conf, to: /etc}"
+	for _, c := range []struct {
+		chmod, entry string
+		isRefused    bool
+	}{
+		{"chmod 600 conf/a", one, true},
+		{"chmod 640 conf/a", "{from: conf/a, to: /a, owner: shop}", true},
+		{"chmod 700 conf/run", all, true},
+		{"chmod 700 conf/sub", all, true},
+		{"chmod 600 motd", "{from: alias, to: /a}", true},
+		{"chmod 600 conf/sub/b.tmpl", all, true},
+		{"chmod 600 conf/a", `{from: conf/a, to: 'C:\a'}`, true},
+		{"chmod -R o= .; chmod 600 conf/a", one, true},
+		{"chmod 600 conf/a", all + "\n  - {from: conf/a, to: /etc/a, mode: '0600', only: role=db}", true},
+
+		{"chmod 600 conf/a", all + "\n  - {from: conf/a, to: /etc/a, mode: '0600'}", false},
+		{"chmod 600 conf/a", "{from: conf/a, to: /a, mode: '0644'}", false},
+		{"chmod 600 motd; chmod 444 conf/a; chmod 700 .", all, false},
+		{"chmod -R go= .", all, false}, // umask 077
+		{"chmod -R o= .", all, false},  // umask 027
+		{`echo '{{ secret "db" }}' >conf/sub/b.tmpl; chmod 600 conf/sub/b.tmpl`, all, false},
+	} {
+		folder := listFolder(t, c.entry)
+		shell(t, folder, "chmod 644 pace.yaml; "+c.chmod)
+		_, err := pack.Folder(folder, pack.Filter{})
+		if (err != nil) != c.isRefused {
+			t.Errorf("%s, %s: got %v", c.chmod, c.entry, err)
+		}
+		if err == nil {
+			continue
+		}
+
+		_, onWindows := pack.FolderOnWindows(folder)
+		check(t, onWindows)
+		_, advice, _ := strings.Cut(err.Error(), "run: ")
+		shell(t, "/", advice)
+		packList(t, folder)
+	}
+}
