@@ -25,6 +25,8 @@ func (op *operation) openToLimited() bool {
 		return true
 	case "files", "entries": // These list a push's files, and where it places them.
 		return true
+	case "fingerprints": // Its handler asks for a proof of the limited key.
+		return true
 	case "dial-back", "report-facts": // Only a node itself sends these.
 		return false
 	}

@@ -1,5 +1,7 @@
 package api
 
+import "pace-node/internal/util/redact"
+
 // SecretRequest sets a secret.
 type SecretRequest struct {
 	Signed     string `json:"signed"`               // the signed file, which has the name, the value and the selector
@@ -20,6 +22,19 @@ type SecretDigest struct {
 // SecretFile is the signed file of a secret, on its way between voters.
 type SecretFile struct {
 	Signed string `json:"signed"`
+}
+
+// FingerprintRequest asks for the fingerprints of the secrets that a signing key can read.
+type FingerprintRequest struct {
+	Signer string `json:"signer,omitempty"` // names the key, as SHA256:…
+	Proof  string `json:"proof,omitempty"`  // a signed.KeyProof of that key, after FingerprintAnswer.Challenge
+}
+
+// FingerprintAnswer answers a FingerprintRequest.
+type FingerprintAnswer struct {
+	Fingerprints redact.Fingerprints `json:"fingerprints"`
+	// Challenge is set for a limited login, which must sign it and ask again. It is the leader's time, in Unix seconds.
+	Challenge int64 `json:"challenge,omitempty"`
 }
 
 // SecretList is what pacectl secret list prints. It has no values.

@@ -70,6 +70,7 @@ func runCmd(s *session.Session) *cobra.Command {
 	addKeyFlag(flags, &options.keyFile)
 	flags.StringVar(&options.folder, "folder", "", "run the command in a temporary copy of `DIR`; nothing is pushed")
 	addFilterFlags(flags, &options.filter)
+	addAllowSecretFlag(flags, &options.filter)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")
 	addDurationFlag(flags, &options.timeout, "timeout", 10*time.Minute,
 		"kill the command after `DURATION`, at most "+display.Span(signed.MaxCommandTimeout))
@@ -121,7 +122,7 @@ func (o runOptions) validate(argv []string) error {
 
 // runCommand signs argv, and runs it on the machines that words select.
 func runCommand(s *session.Session, words, argv []string, options runOptions) error {
-	archive, err := packForRun(s, options.folder, options.filter)
+	packed, err := packForRun(s, options.folder, &options.filter)
 	if err != nil {
 		return err
 	}
@@ -146,6 +147,11 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 			"nothing was run, because standard input has data or is an open pipe, and the command gets no input")
 	}
 
+	if options.folder != "" {
+		if _, err := confirmHeldSecrets(f, packed, options.filter, key, false); err != nil {
+			return err
+		}
+	}
 	noteHolds(s.UI, f, members)
 
 	// Put this machine last, because its reboot would end pacectl, and with it all later batches.
@@ -166,7 +172,7 @@ func runCommand(s *session.Session, words, argv []string, options runOptions) er
 		Rebooting: func(m api.RunMachine) {
 			s.UI.Note("waiting for %s to reboot", f.Name(member{ID: m.ID, Name: m.Name}))
 		},
-		Folder: archive, Uploading: uploadProgress(s.UI.PrintingTo(s.UI.Stderr)),
+		Folder: packed.Archive, Uploading: uploadProgress(s.UI.PrintingTo(s.UI.Stderr)),
 	}
 	// For "pacectl run birch -- cat log >file", copy the command's exact output, instead of printing a report.
 	namesOneMachine := len(words) == 1 && session.OnlyNames(words)
@@ -226,17 +232,17 @@ func noteMissingShell(out *ui.Console, argv []string, results []api.RunMachine) 
 	}
 }
 
-// packForRun returns the archive of --folder, or nil without one. It has the same files that a push would have.
-func packForRun(s *session.Session, folder string, filter pack.Filter) ([]byte, error) {
+// packForRun packs --folder, with the same files that a push would have. Without a folder, the archive is nil.
+// It adds the folder's own options to filter.
+func packForRun(s *session.Session, folder string, filter *pack.Filter) (_ *pack.Packed, err error) {
 	if folder == "" {
-		return nil, nil
+		return &pack.Packed{}, nil
 	}
 
-	filter, err := withFilterOfFolder(s, folder, filter)
-	if err != nil {
+	if *filter, err = withFilterOfFolder(s, folder, *filter); err != nil {
 		return nil, err
 	}
-	packed, err := pack.ForRun(folder, filter)
+	packed, err := pack.ForRun(folder, *filter)
 	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
 		return nil, ui.UsageError("Nothing was run. "+excludeHint,
 			"cannot pack %s: %s", folder, strings.Join(obstacles.Texts(), "; "))
@@ -251,7 +257,7 @@ func packForRun(s *session.Session, folder string, filter pack.Filter) ([]byte, 
 	for _, note := range packed.Notes {
 		s.UI.Note("%s", note)
 	}
-	return packed.Archive, nil
+	return packed, nil
 }
 
 // InterruptGrace is how long an interrupted command has to print its result, before a further signal can kill it.

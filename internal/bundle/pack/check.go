@@ -76,7 +76,7 @@ func (f *checkedFolder) checkSize() error {
 		largest := largestPart(f.entries)
 		return fmt.Errorf("%s has more than %d GiB, and its largest part is %s; "+
 			"leave that out with %s, or let apply download it",
-			f.folder, signed.MaxLarge>>30, largest, excludeFlag(largest))
+			f.folder, signed.MaxLarge>>30, largest, ExcludeFlag(largest))
 	}
 	return nil
 }
@@ -119,11 +119,11 @@ func (f *checkedFolder) archiveTooLarge(problem string) error {
 	largest := largestPart(slices.DeleteFunc(slices.Clone(f.entries), f.isLarge))
 	if f.forRun {
 		return fmt.Errorf("%s %s, and its largest part is %s; leave that out with %s, or send it with pacectl push",
-			f.folder, problem, largest, excludeFlag(largest))
+			f.folder, problem, largest, ExcludeFlag(largest))
 	}
 	return fmt.Errorf("%s %s in small files, and their largest part is %s; "+
 		"leave that out with %s, or put it into one tar file that apply unpacks",
-		f.folder, problem, largest, excludeFlag(largest))
+		f.folder, problem, largest, ExcludeFlag(largest))
 }
 
 // largestPart returns the file or subfolder at the top of the folder that takes the most space.

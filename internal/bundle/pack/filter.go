@@ -18,6 +18,8 @@ type Filter struct {
 	// Include has the patterns of paths to pack with all that they contain, even if git ignores them.
 	// They are relative to the folder.
 	Include []string
+	// AllowSecrets names the secrets whose values may be in the folder. It is for the caller of Packed.FindSecrets.
+	AllowSecrets []string
 
 	globs map[string]glob // each pattern of both lists, without a leading slash; clean sets it
 }
@@ -141,7 +143,7 @@ func (f *walkedFolder) checkIncluded() {
 		case f.filter.included[pattern]:
 		case !f.filter.matchExcludeWithParents(pattern):
 			f.refuse(pattern, fmt.Errorf("it is to be included, but the folder has no such path; "+
-				"download it first, or go on without it by adding %s", excludeFlag(pattern)))
+				"download it first, or go on without it by adding %s", ExcludeFlag(pattern)))
 		case !f.forRun:
 			f.note("machines that get this push will lose %s, because it is excluded", pattern)
 		}
@@ -151,16 +153,16 @@ func (f *walkedFolder) checkIncluded() {
 // patternEscaper makes a path into a pattern that matches it. A backslash would be taken for a separator on Windows.
 var patternEscaper = strings.NewReplacer("[", "[[]", "*", "[*]", "?", "[?]")
 
-// excludeFlag returns the flag that leaves out one path, and no file of that name in another folder.
+// ExcludeFlag returns the flag that leaves out one path, and no file of that name in another folder.
 // The path may come from somebody else's commit, so the flag is quoted for a shell.
-func excludeFlag(name string) string {
+func ExcludeFlag(name string) string {
 	return display.Argument("--exclude=/" + patternEscaper.Replace(name))
 }
 
 // includeOrExclude returns the advice for a path that only the operator can decide about.
 func includeOrExclude(name string) string {
 	return fmt.Sprintf("leave it out with %s, or let every machine read it with %s",
-		excludeFlag(name), display.Argument("--include=/"+patternEscaper.Replace(name)))
+		ExcludeFlag(name), display.Argument("--include=/"+patternEscaper.Replace(name)))
 }
 
 // matchExclude compares a path with all patterns of Exclude, and records those that match.

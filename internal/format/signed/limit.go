@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/crypto/ssh"
+
 	"pace-node/internal/format/selector"
 	"pace-node/internal/util/lazy"
 )
@@ -77,4 +79,19 @@ func LimitOf(keys []Key, fingerprint string) Limit {
 // Unlimited returns the keys that may sign labels, secrets and signer lists.
 func Unlimited(keys []Key) []Key {
 	return slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return len(k.Only) > 0 })
+}
+
+// KeyProofNamespace marks a signature as one for a KeyProof.
+const KeyProofNamespace Namespace = "pace-key-proof"
+
+// KeyProof shows the leader that a limited login has a limited key. No machine acts on it, and nothing stores it.
+type KeyProof struct {
+	Fleet     string `json:"fleet"`
+	Challenge int64  `json:"challenge"` // as the leader has sent it
+}
+
+// Sign returns the signed document.
+func (p KeyProof) Sign(key ssh.Signer) (string, error) {
+	document, err := SignDocument(KeyProofNamespace, p, key)
+	return string(document), err
 }
