@@ -114,8 +114,8 @@ func (r repository) copyRules(top, inside string) (repository, error) {
 	}
 
 	ignoresCase := cmp.Or(r.answer("config", "--bool", "core.ignoreCase"), "false")
-	return repository{folder: top, flags: []string{"-c", "core.excludesFile=", "-c", "core.ignoreCase=" + ignoresCase}},
-		nil
+	flags := []string{"-c", "core.excludesFile=", "-c", "core.ignoreCase=" + ignoresCase}
+	return repository{folder: top, flags: flags}, nil
 }
 
 // accountRules returns the file with the operator's rules for all checkouts.
@@ -162,7 +162,8 @@ func (r repository) dropRulesFor(name string) error {
 		if !filepath.IsLocal(match[0]) || line < 1 || line > len(lines) {
 			return fmt.Errorf("git names an unknown rule, in line %s of %s", match[1], match[0])
 		}
-		if err := os.WriteFile(file, []byte(strings.Join(slices.Delete(lines, line-1, line), "\n")), 0o600); err != nil {
+		rest := strings.Join(slices.Delete(lines, line-1, line), "\n")
+		if err := os.WriteFile(file, []byte(rest), 0o600); err != nil {
 			return err
 		}
 	}

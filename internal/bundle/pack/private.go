@@ -86,5 +86,6 @@ func (f *loadedFolder) errPrivateSource(entry list.Entry) error {
 		advice = `To keep it from other users, give its entry mode: "0700". `
 	}
 	return fmt.Errorf("%s is private here, but all users could read %s. Every machine can read a bundle, "+
-		"so send a password with pacectl secret set. %sIf it is not private, run: %s", entry.From, entry.To, advice, chmod)
+		"so send a password with pacectl secret set. %sIf it is not private, run: %s",
+		entry.From, entry.To, advice, chmod)
 }

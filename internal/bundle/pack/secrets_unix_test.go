@@ -23,7 +23,8 @@ func TestValuesOfSecretsAreFoundInAFolder(t *testing.T) {
 	} {
 		secrets.Add(name, []byte(value))
 	}
-	secrets.Secrets = append(secrets.Secrets, redact.Fingerprint{Size: -1}, redact.Fingerprint{Size: 9, Anchor: 1 << 31})
+	invalid := []redact.Fingerprint{{Size: -1}, {Size: 9, Anchor: 1 << 31}} // from a hacked voter
+	secrets.Secrets = append(secrets.Secrets, invalid...)
 
 	folder := bundletest.Folder(t, files{
 		"pace.yaml": "files: []\nvalues: {password: correct-horse}\n",
