@@ -96,7 +96,8 @@ func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
 	alder.Run("trust", key.File+".pub")
 	birch.Run("trust", key.File+".pub")
 	site := t.TempDir()
-	apply := lab.Script(t, site+"/apply", "true")
+	lab.Script(t, site+"/apply", "true")
+	value := lab.WriteFile(t, t.TempDir()+"/value", "correct-horse")
 
 	// This pacectl runs on the leader, so it shares the leader's clock.
 	pacectl := lab.TempDir(t) + "/pacectl"
@@ -107,7 +108,7 @@ func TestPushWorksAfterBothClocksWereAhead(t *testing.T) {
 		return err
 	}
 	push := "push --soak=0 " + site
-	setSecret := func(name string) error { return sign("secret set --to=role=db " + name + " <" + apply) }
+	setSecret := func(name string) error { return sign("secret set --to=role=db " + name + " <" + value) }
 
 	setClock(t, alder, jump)
 	alder.Refuses("push", site, "--key="+key.File) // This one has the right time.

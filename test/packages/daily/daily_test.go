@@ -243,8 +243,8 @@ func (l *lab) addBob() {
 	l.bob.does("pacectl trust --fleet --list=" + strings.Fields(listID)[0])
 
 	l.bob.does("pacectl run --all -- true")
-	l.bob.does("echo bobs-first | pacectl secret set db-password")
-	l.laptop.Until("grep -x bobs-first /root/secrets")
+	l.bob.does("echo bobs-first-key | pacectl secret set db-password")
+	l.laptop.Until("grep -x bobs-first-key /root/secrets")
 	l.bob.try(push).Exits(config.ExitUsage) // His checkout lacks Alice's commits.
 	l.bob.does(push + " --yes")
 	wantApplied("bobs-first", l.machines()...)
@@ -256,7 +256,7 @@ func (l *lab) removeBob() {
 	l.voter.AwaitMachines(1, "status", "offline")
 
 	l.alice.try("pacectl run --all -- uname -r").Exits(1).Contains("host3")
-	l.bob.try("echo bobs-last | pacectl secret set db-password").Exits(config.ExitDeferred).Contains("host3")
+	l.bob.try("echo bobs-last-key | pacectl secret set db-password").Exits(config.ExitDeferred).Contains("host3")
 	l.bob.commit("bobs-last")
 	l.bob.does(push)
 	wantApplied("bobs-last", l.voter, l.server)

@@ -23,7 +23,7 @@ func (w *world) restoreVoter() {
 	const passphrase = "echo five words are a passphrase | "
 
 	w.does("pacectl label host1 role=server --no-wait && pacectl label host4 role=kiosk --no-wait")
-	w.does("echo monday | pacectl secret set password --all --yes")
+	w.does("echo monday-password | pacectl secret set password --all")
 	w.push("monday")
 	w.voter.Run(passphrase + "pacectl backup /root/fleet.backup --passphrase-file=-")
 	w.workstation.Copy(w.voter.Path("/root/fleet.backup"), "/root")
@@ -35,7 +35,7 @@ func (w *world) restoreVoter() {
 	newKiosk := w.only443.Node().ID
 	w.does("pacectl replace --yes --no-wait "+oldKiosk[:6]+" "+newKiosk[:6]).Contains("role=kiosk", w.clinic.Address())
 	w.does("pacectl label host3 role=till --no-wait")
-	w.does("echo tuesday | pacectl secret set password --yes")
+	w.does("echo tuesday-password | pacectl secret set password")
 	w.push("tuesday")
 	w.only443.Until("grep -x kiosk /root/role")
 

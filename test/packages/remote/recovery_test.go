@@ -15,7 +15,7 @@ import (
 func (w *world) recoverOnLearner() {
 	const newAddress = "10.79.0.4"
 
-	w.does("echo thursday | pacectl secret set password --all")
+	w.does("echo thursday-password | pacectl secret set password --all")
 	w.push("thursday")
 	lost := w.voter.Node()
 	w.proxied.PowerOff()
@@ -63,14 +63,14 @@ func (w *world) awaitFollowing(learner *kit.Host) {
 
 // catchUp gives a recovered fleet a new password and a new push, ends the pause, and waits until all is well.
 func (w *world) catchUp(day string) {
-	w.try("echo " + day + " | pacectl secret set password --all --yes")
+	w.try("echo " + day + "-password | pacectl secret set password --all")
 	w.try("echo " + day + " >site/version && pacectl push site --soak=0 --yes").Contains("paused")
 	w.does("pacectl rollout resume")
 
 	machines := append(w.learners(), w.voter)
 	awaitApplied(day, machines...)
 	for _, h := range machines {
-		h.Until("grep -x " + day + " /root/secrets")
+		h.Until("grep -x " + day + "-password /root/secrets")
 	}
 	w.voter.Until("pacectl status --check")
 	w.pinned.Run("pacectl node --json").Omits("pin-disagrees")
