@@ -137,6 +137,8 @@ func (h heldSecrets) advice() []string {
 	remove := "Each machine that gets the folder could read that. Take the value out of the folder"
 	if files := h.files(); len(files) <= mostHeldNamed && !slices.ContainsFunc(files, h.isNeeded) {
 		remove += ", or add " + strings.Join(slicesx.Map(files, pack.ExcludeFlag), " ")
+	} else {
+		remove += "."
 	}
 
 	names := slices.Compact(slices.Sorted(slices.Values(slices.Concat(slices.Collect(maps.Values(h.byFile))...))))
