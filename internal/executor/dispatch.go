@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/trust"
+	"pace-node/internal/files"
 )
 
 // dispatch runs a call's method. file is the bundle or the archive that follows the call.
@@ -44,6 +45,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		answer.Command, err = a.runs.Answer(ctx, request.Command, file)
 	case MethodSigners:
 		err = a.verifier.FollowSigners(request.Self, request.Signers)
+	case MethodSecretFiles:
+		answer.SecretFiles, err = files.ForLeave(a.home.Dir, a.FilesRoot).SecretFiles(ctx)
 	case MethodLeave:
 		a.largeFiles.DropStaged()
 		err = secrets.DeleteAll(a.home)

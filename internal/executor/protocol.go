@@ -49,6 +49,8 @@ type (
 
 		Lacking []int `json:"lacking,omitempty"` // large files, as in Call.Offered
 
+		SecretFiles []messages.SecretFile `json:"secret_files,omitempty"`
+
 		// The cause of Error, if it is of one of these types.
 		NoRoom    *durable.NoRoomError `json:"no_room,omitempty"`
 		Unlabeled *list.UnlabeledError `json:"unlabeled,omitempty"`
@@ -72,6 +74,7 @@ const (
 	MethodDeferral      Method = "deferral" // ask whether a deferred attempt must still wait
 	MethodCommand       Method = "command"  // start or follow a command of "pacectl run"
 	MethodSigners       Method = "signers"  // update the trusted keys from the fleet's signer list
+	MethodSecretFiles   Method = "placed"   // list the placed files that hold a secret
 	MethodLeave         Method = "leave"    // delete the secrets, because the machine has left its fleet
 )
 

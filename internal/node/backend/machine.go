@@ -17,6 +17,15 @@ func (b *Backend) Join(ctx context.Context, _ api.Sender, r api.JoinOptions) (ap
 	return b.done(b.Finder.Join(ctx, r.Invite, !r.NoWait))
 }
 
+// PreviewLeave serves an operator who cannot read the executor's folder.
+func (b *Backend) PreviewLeave(ctx context.Context, _ api.Sender, _ api.None) (api.LeavePreview, error) {
+	found, err := b.RolloutAgent.SecretFiles(ctx)
+	if err != nil {
+		return api.LeavePreview{}, api.Busy(err.Error(), "Run the command again.")
+	}
+	return api.LeavePreview{SecretFiles: found}, nil
+}
+
 // Leave takes this machine out of its fleet, or stops it from joining one.
 func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (api.Done, error) {
 	// Always drop a stored invite, so that the machine does not join with it afterwards.
