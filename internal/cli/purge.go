@@ -29,10 +29,17 @@ func purge(s *session.Session) error {
 		"This removes the service, and deletes this machine's identity, secrets, trusted keys and settings.",
 		"It deletes all that is in " + strings.Join(folders, " and ") + ".",
 	}
-	if len(plan.Placed) > 0 {
+	if len(plan.Kept) > 0 {
 		explanation = append(explanation,
-			"What pushes have placed stays: "+ui.List(plan.Placed)+".",
-			"The saved copies of the files that they have replaced are deleted.")
+			"Only your saved originals, edits and data stay there, in "+strings.Join(plan.Kept, " and ")+".")
+	}
+	if len(plan.Placed) > 0 {
+		explanation = append(explanation, "What pushes have placed stays: "+ui.List(plan.Placed)+".")
+	}
+	if len(plan.SecretFiles) > 0 {
+		explanation = append(explanation,
+			"These placed files hold a secret: "+local.NameSecretFiles(plan.SecretFiles)+".",
+			"To delete them, first run: sudo pacectl leave --secret-files=delete")
 	}
 	lost := fleetLoss(plan, node)
 	lost.what = append(slicesx.Map(plan.SetAside, describeSetAside), lost.what...)
@@ -82,8 +89,5 @@ func fleetLoss(plan local.Purge, node *api.NodeStatus) loss {
 
 // describeSetAside says what a purge does with the files in one place.
 func describeSetAside(place files.AsidePlace) string {
-	if place.AmongCopies {
-		return "The old files that pushes have set aside in " + place.String() + " are deleted."
-	}
 	return "The old files that pushes have set aside in " + place.String() + " stay."
 }

@@ -6,10 +6,12 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"pace-node/internal/api"
 	"pace-node/internal/files"
+	"pace-node/internal/format/messages"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
@@ -22,12 +24,15 @@ type Purge struct {
 	Folders []statedir.Folder
 	Placed  []string // the files that pushes have placed; they stay
 
-	SetAside []files.AsidePlace
+	SecretFiles []messages.SecretFile // those of Placed that hold a secret
+	Kept        []string              // the folders with saved originals, edits and data; they stay
+	SetAside    []files.AsidePlace
 
 	Record         statedir.Record // zero if no node has run, or if its identity is unreadable
 	HoldsVoterData bool
 
-	unreadable error // why Placed may be incomplete
+	homes      []string // the folders that an executor may have used
+	unreadable error    // why Placed may be incomplete
 }
 
 // PlanPurge changes nothing. It fails if the purge could not finish, or could delete what is not pace-node's.
@@ -54,7 +59,6 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 		p.Folders = append(p.Folders, statedir.Folder{Path: own})
 	}
 
-	var homes []string
 	for _, folder := range p.Folders {
 		if err := folder.Check(); err != nil {
 			return p, err
@@ -66,15 +70,22 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 		}
 
 		// The root unit has a folder of its own for bundles. Any other node has one in its state directory.
-		homes = append(homes, folder.Path, filepath.Join(folder.Path, statedir.BundleDir))
+		for _, home := range []string{folder.Path, filepath.Join(folder.Path, statedir.BundleDir)} {
+			if info, err := os.Lstat(home); err == nil && info.IsDir() {
+				p.homes = append(p.homes, home)
+			}
+		}
 	}
 
-	for _, home := range homes {
+	for _, home := range p.homes {
 		placed, err := files.PlacedPaths(home)
 		p.Placed = append(p.Placed, placed...)
 		p.unreadable = errors.Join(p.unreadable, err)
+		secretFiles, _ := files.ForLeave(home, "").SecretFiles(context.Background()) // It reads the same list.
+		p.SecretFiles = append(p.SecretFiles, secretFiles...)
 	}
-	p.SetAside = files.FindSetAside(statedir.MountPoints(), homes...)
+	p.Kept = p.usersFolders()
+	p.SetAside = files.FindSetAside(statedir.MountPoints(), p.homes...)
 
 	err = p.Machine.withState(func(statedir.Options) error {
 		p.Record, _, _ = statedir.Peek(dir) // A damaged identity must not prevent a purge.
@@ -82,6 +93,13 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 		return nil
 	})
 	return p, err
+}
+
+func (p Purge) usersFolders() (folders []string) {
+	for _, home := range p.homes {
+		folders = append(folders, files.UsersFolders(home)...)
+	}
+	return folders
 }
 
 // serviceStateDir returns the state directory that the service's settings name, or else the default one.
@@ -109,7 +127,7 @@ func (m *Machine) serviceStateDir(readConfig func(string) ([]byte, error)) (stri
 	return filepath.Clean(cfg.StateDir), nil
 }
 
-// Run removes the service and all of its data. If it fails or is interrupted, a second purge finishes the job.
+// Run removes the service and its own data. If it fails or is interrupted, a second purge finishes the job.
 func (p Purge) Run(ctx context.Context) (api.ServiceChange, error) {
 	// A login through "pacectl ssh" ends when the node stops.
 	signal.Ignore(syscall.SIGHUP)
@@ -117,7 +135,14 @@ func (p Purge) Run(ctx context.Context) (api.ServiceChange, error) {
 	report, err := p.Machine.host.Purge(ctx, p.Machine.Config.ServiceName, p.deleteFolders)
 	report.StateDir = p.Machine.Config.StateDir
 	for _, path := range p.Placed {
-		report.Notef("this placed file stays: %s", path)
+		if slices.ContainsFunc(p.SecretFiles, func(file messages.SecretFile) bool { return file.Path == path }) {
+			report.Notef("this placed file stays, and holds a secret: %s", path)
+		} else {
+			report.Notef("this placed file stays: %s", path)
+		}
+	}
+	for _, folder := range p.usersFolders() {
+		report.Notef("your saved files stay, and may hold passwords. If you need none, delete this folder: %s", folder)
 	}
 	if p.unreadable != nil {
 		report.Notef("the placed files stay, but their list was unreadable: %v", p.unreadable)
@@ -138,12 +163,22 @@ func (p Purge) deleteFolders(report *host.Report) error {
 		return err
 	}
 
-	for _, folder := range p.Folders {
-		deleted, err := folder.Delete()
-		if err != nil {
-			return err
+	for _, home := range p.homes {
+		if err := files.KeepCopies(home); err != nil {
+			return host.WithFix(err, "cannot keep the saved originals: "+err.Error(),
+				"Fix the cause, and run this command again.")
 		}
-		if deleted {
+	}
+
+	kept := p.usersFolders() // The service has stopped, and may have saved more files since the plan.
+	for _, folder := range p.Folders {
+		deleted, err := folder.Delete(kept...)
+		switch {
+		case err != nil:
+			return err
+		case deleted && host.Exists(folder.Path):
+			report.Changef("deleted all but your saved files in %s", folder.Path)
+		case deleted:
 			report.Changef("deleted %s", folder.Path)
 		}
 	}

@@ -146,3 +146,45 @@ func TestResetLeavesAFolderThatNoNodeHasUsed(t *testing.T) {
 		t.Errorf("%q became %q: %v", before, h.files(), err)
 	}
 }
+
+func TestPurgeKeepsTheUsersFiles(t *testing.T) {
+	for _, home := range []string{"/bundles", "/state/bundle", "/chosen/bundle"} {
+		h := newPurgeable(t)
+		h.store("PACE_STATE_DIR", "/chosen")
+		h.write("/chosen/node.lock", "")
+		h.write("/state/node.lock", "")
+		h.write("/etc/motd", "ours")
+		for _, name := range []string{"saved/0123456789abcdef", "saved/edit.kept", "set-aside/1/data/db"} {
+			h.write(home+"/"+name, "mine")
+		}
+		for _, name := range []string{"saved/edit.secret", "1/provisioned/secrets/db", "1/rendered-secrets/a"} {
+			h.write(home+"/"+name, "horse")
+		}
+		h.write(home+"/placed-files.json", `{"records": {"`+h.root+`/etc/motd": `+
+			`{"original": {"copy": {"kind": "file", "sha256": "0123456789abcdef0123"}}}}}`)
+
+		for range 2 { // A second purge must not refuse or delete what the first has kept.
+			notes, err := h.purge()
+			said := strings.Join(notes, "\n")
+			if err != nil || !strings.Contains(said, home+"/saved") || !strings.Contains(said, home+"/set-aside") {
+				t.Fatalf("%s: the notes are %q: %v", home, notes, err)
+			}
+			left := slices.DeleteFunc(h.files(), func(path string) bool { return !strings.HasPrefix(path, home) })
+			const want = "/saved/0123456789abcdef.kept /saved/edit.kept /saved/index.kept /set-aside/1/data/db"
+			if got := strings.ReplaceAll(strings.Join(left, " "), home, ""); got != want {
+				t.Errorf("%s: left %s", home, got)
+			}
+		}
+
+		if index, _ := os.ReadFile(h.root + home + "/saved/index.kept"); !strings.Contains(string(index), "/etc/motd") {
+			t.Errorf("%s: the index is %q", home, index)
+		}
+		for _, stateDir := range []string{"/state", "/chosen"} { // A later node starts beside the kept files.
+			dir, err := statedir.Open(h.root+stateDir, statedir.Options{})
+			if err != nil {
+				t.Fatalf("%s: %v", home, err)
+			}
+			dir.Close()
+		}
+	}
+}

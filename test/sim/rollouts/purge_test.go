@@ -77,6 +77,6 @@ func TestPurgeNamesFilesThatAreSetAside(t *testing.T) {
 
 		question := s.purge(h, config.ExitUsage)
 		s.wantLine(question, aside, "0.7 MB", "stay")
-		s.wantLine(question, filepath.Dir(kept), "0.2 MB", "deleted")
+		s.wantLine(question, filepath.Dir(kept), "0.2 MB", "stay")
 	})
 }
