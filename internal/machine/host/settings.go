@@ -127,7 +127,16 @@ func (f EnvFile) Write(values map[string]string) error {
 	if err != nil {
 		return err
 	}
-	return f.replace(withValues(entries, values))
+	return f.Replace(withValues(entries, values))
+}
+
+// Delete removes all assignments of a name.
+func (f EnvFile) Delete(key string) error {
+	entries, err := f.parse()
+	if err != nil {
+		return err
+	}
+	return f.Replace(withValues(slices.DeleteFunc(entries, func(e envEntry) bool { return e.key == key }), nil))
 }
 
 // Snapshot returns a function that restores the file's exact text, or deletes the file if there is none now.
@@ -139,11 +148,11 @@ func (f EnvFile) Snapshot() (restore func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return func() error { return f.replace(string(text)) }, nil
+	return func() error { return f.Replace(string(text)) }, nil
 }
 
-// replace writes the whole file. It keeps a symbolic link, a mode and a group that an administrator has set.
-func (f EnvFile) replace(text string) error {
+// Replace writes the whole file. It keeps a symbolic link, a mode and a group that an administrator has set.
+func (f EnvFile) Replace(text string) error {
 	if target, err := filepath.EvalSymlinks(f.Path); err == nil {
 		f.Path = target
 	}

@@ -102,11 +102,11 @@ var troubles = []trouble{
 			w.machine.Run("install -m 644 -o nobody /dev/null " + settingsFile)
 			w.join()
 		}},
-	{name: "invite in the settings", check: "invite-exposed", proof: "! grep pace1- " + settingsFile,
+	{name: "invite in the settings", unaware: []string{status}, proof: "! grep pace1- " + settingsFile,
 		arrange: func(w *world) {
-			w.machine.Write(settingsFile, "PACE_JOIN="+w.newInvite())
-			w.install(w.pinned())
-			w.machine.Await("mode", "learner")
+			w.join()
+			// A start would move the invite, so only the doctor can find it.
+			w.machine.Run("echo PACE_JOIN=" + w.newInvite() + " >>" + settingsFile)
 		}},
 
 	// Finding the fleet.
