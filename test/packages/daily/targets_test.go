@@ -31,7 +31,7 @@ func (l *lab) previewChange() {
 	l.alice.commit("staged")
 
 	l.alice.does("pacectl run env=staging --folder=site -- ./preview").
-		Contains("host3 would install staged as root", "labels: staging db", "secrets: [TUNA]")
+		Contains("host3 would install staged as root", "labels: staging db", "secrets: [TUNA-SALAD]")
 	l.server.Run("test ! -e /root/workspace")
 	l.alice.does("pacectl run host2 --folder=site -- ./preview").Contains("secrets: []")
 
