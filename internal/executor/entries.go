@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pace-node/internal/executor/aside"
 	"pace-node/internal/executor/journal"
 	"pace-node/internal/executor/run"
 	"pace-node/internal/executor/trust"
@@ -26,6 +27,7 @@ type history struct {
 	journal journal.Journal
 	store   *stateStore
 	runs    *run.Service
+	keeper  *aside.Keeper
 }
 
 // MaxCarried limits Request.Carried. More changes would not fit into the text of a messages.Entry anyway.

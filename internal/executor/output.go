@@ -25,6 +25,7 @@ func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 	case query.Tail && s.Status.Fleet == query.Fleet: // Never show the status of an attempt for another fleet.
 		return messages.Chunk{
 			Text: []byte(h.outputTail(s.Status)), Check: h.journal.LogOf(s.Status.Attempt).LastCheck(),
+			SetAside: appendPaths("", h.keeper.Kept(s.attemptsInUse())),
 		}, nil
 	}
 

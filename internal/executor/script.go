@@ -136,6 +136,8 @@ func (r *scriptRunner) runScriptSince(
 		timeout = factsTimeout
 	}
 
+	ended := r.watchFolder(bundle, name, isRevert)
+	defer ended()
 	out := r.record(bundle, name)
 	defer out.Section.Close()
 	output, err := r.invoke(invocation{

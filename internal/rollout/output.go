@@ -42,10 +42,10 @@ func (s *Service) GetOutput(ctx context.Context, _ api.Sender, request api.Outpu
 	return answer, nil
 }
 
-// OutputTail returns the end of what a machine's latest attempt printed, and the last result of its check script.
-// Both are empty if the machine does not answer.
-// On a node that does not lead, it works only for that node's own machine. The text is not escaped.
-func (s *Service) OutputTail(ctx context.Context, id string) (string, *api.CheckResult) {
+// AddOutputTail adds the end of what a machine's latest attempt printed, the last result of its check script, and the
+// data that it has set aside. All are empty if the machine does not answer.
+// On a node that does not lead, it works only for that node's own machine. The output is not escaped.
+func (s *Service) AddOutputTail(ctx context.Context, id string, out *api.QueueShow) {
 	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 
@@ -57,5 +57,7 @@ func (s *Service) OutputTail(ctx context.Context, id string) (string, *api.Check
 	} else {
 		chunk, _ = api.OrderOutput.Send(ctx, s.node, id, query)
 	}
-	return string(chunk.Text[max(0, len(chunk.Text)-maxTail):]), chunk.Check
+	out.Output = string(chunk.Text[max(0, len(chunk.Text)-maxTail):])
+	out.Check = chunk.Check
+	out.SetAside = messages.SideEffects{SetAside: chunk.SetAside}.Cleaned().SetAside
 }

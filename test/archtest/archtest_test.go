@@ -19,7 +19,7 @@ const internal = "../../internal"
 var layers = []string{
 	"util/version", "util/lazy", "util/durations", "util/limit", "util/async",
 	"util/display", "util/suggest", "util/slicesx", "util/redact",
-	"system/durable", "system/process", "system/power",
+	"system/durable", "system/mounts", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"format/clip", "format/messages",
 	"discovery", "formation", "enrollment",
@@ -37,7 +37,7 @@ var layers = []string{
 	// See also usedByRoot.
 	"files/ledger", "files/disk", "files",
 	"executor/trust", "executor/scripts", "executor/workdir", "executor/secrets", "executor/journal",
-	"executor/largefiles", "executor/run", "executor", "executor/client",
+	"executor/largefiles", "executor/aside", "executor/run", "executor", "executor/client",
 	"signers", "rollout/bundles", "rollout/upload", "rollout/agent", "rollout", "rollout/labels",
 	"runs", "jumphost",
 	"node/web", "node/health", "node/backend", "node",

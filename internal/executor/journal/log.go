@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"pace-node/internal/format/clip"
 	"pace-node/internal/format/messages"
@@ -63,6 +64,17 @@ func (l Log) segments() (all []segment) {
 	}
 	slices.SortFunc(all, func(x, y segment) int { return x.start.Compare(y.start) })
 	return all
+}
+
+// LastWrite returns when a step of the attempt itself last began or printed. Scripts that repeat later do not count.
+func (l Log) LastWrite() (last time.Time) {
+	for _, s := range l.segments() {
+		repeatsLater := keepsOnlyLatest(s.step) && s.step != messages.StepCheck
+		if info, err := os.Stat(l.path(s)); err == nil && !repeatsLater && info.ModTime().After(last) {
+			last = info.ModTime()
+		}
+	}
+	return last
 }
 
 // section returns the segments of one section.

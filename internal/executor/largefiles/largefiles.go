@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"pace-node/internal/executor/workdir"
 	"pace-node/internal/format/signed"
@@ -36,6 +37,8 @@ type Config struct {
 	SpaceOf   func(path string) (durable.DiskSpace, error)
 	Flush     func() error // writes all cached data to the disks
 	StayAwake func() (release func())
+	// Keep is called before a large file of an attempt is replaced with another attempt's copy. It may move the file.
+	Keep func(attempt int64, name string) error
 }
 
 // Copies is the large files in Config.Dir.
@@ -51,7 +54,28 @@ func Open(cfg Config) *Copies { return &Copies{cfg: cfg, index: loadIndex(cfg.Di
 func (c *Copies) Save() error { return c.index.save() }
 
 // RemoveAll deletes files or folders that may hold large files. It ignores errors, so try again later.
-func (c *Copies) RemoveAll(paths ...string) { c.index.removeAll(paths...) }
+func (c *Copies) RemoveAll(paths ...string) {
+	c.Relink(func() {
+		for _, path := range paths {
+			_ = workdir.RemoveAll(path)
+		}
+	})
+}
+
+// Relink calls change, which may delete or move files or folders that hold large files.
+func (c *Copies) Relink(change func()) { c.index.relink(change) }
+
+// Untouched returns the untouched large files of an attempt, by their paths in the bundle's folder.
+func (c *Copies) Untouched(attempt int64) map[string]bool {
+	untouched := map[string]bool{}
+	folder := File{}.PathIn(attempt) + string(filepath.Separator)
+	for path, r := range c.index.review() {
+		if name, isInFolder := strings.CutPrefix(path, folder); isInFolder && !r.Spoiled {
+			untouched[name] = true
+		}
+	}
+	return untouched
+}
 
 // DropStaged deletes all staged files.
 func (c *Copies) DropStaged() { c.RemoveAll(filepath.Join(c.cfg.Dir, stagedDir)) }

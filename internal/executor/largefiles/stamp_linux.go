@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isOpenForWriting reports whether any process can still write to a file, through a descriptor or a mapping.
+// IsOpenForWriting reports whether any process can still write to a file, through a descriptor or a mapping.
 // Linux grants no read lease on such a file. NFS may refuse leases on other files too, which only costs a copy.
-func isOpenForWriting(path string) bool {
+func IsOpenForWriting(path string) bool {
 	file, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return true

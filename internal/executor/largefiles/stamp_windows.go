@@ -46,9 +46,9 @@ func StampOf(path string) (Stamp, error) {
 	}, nil
 }
 
-// isOpenForWriting reports whether any process can still write to a file.
+// IsOpenForWriting reports whether any process can still write to a file.
 // Windows does not open such a file for a reader who refuses to share it with writers.
-func isOpenForWriting(path string) bool {
+func IsOpenForWriting(path string) bool {
 	file, err := openHandle(path, windows.GENERIC_READ, windows.FILE_SHARE_READ|windows.FILE_SHARE_DELETE)
 	if err == nil {
 		windows.CloseHandle(file)

@@ -64,7 +64,8 @@ type SideEffects struct {
 	StaleAfterRevert string `json:"stale_after_revert,omitempty"`
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded string `json:"discarded,omitempty"`
-	// SetAside has the new places of files that were replaced or removed, and that only a person may delete.
+	// SetAside has the new places of files that were replaced or removed, and of the data in an old bundle's folder.
+	// Only a person may delete them.
 	SetAside string `json:"set_aside,omitempty"`
 
 	// UnhealthyBeforeAttempt is set for a failed attempt if the previous bundle's check was failing before it.

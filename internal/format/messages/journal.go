@@ -37,6 +37,8 @@ type Chunk struct {
 	End  Position `json:"end"`  // where the log ends for now
 
 	Check *CheckResult `json:"check,omitempty"` // nil unless check has run since the last attempt began
+	// SetAside comes with the end of the output. It names all data that the machine has kept from bundles' folders.
+	SetAside string `json:"set_aside,omitempty"`
 
 	Entries []Entry `json:"entries,omitempty"` // newest first; there are no more once it is empty
 	// DroppedUntil comes with Entries. It is the Entry.At of the newest entry that was removed to make room, or 0.

@@ -1,9 +1,9 @@
-package statedir
+package mounts
 
 import "golang.org/x/sys/unix"
 
-// MountPoints returns the folders at which file systems are mounted. After a failure, it returns none, not even "/".
-func MountPoints() (paths []string) {
+// Points returns the folders at which file systems are mounted. After a failure, it returns none, not even "/".
+func Points() (paths []string) {
 	count, err := unix.Getfsstat(nil, unix.MNT_NOWAIT)
 	if err != nil {
 		return nil
