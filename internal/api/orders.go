@@ -139,6 +139,7 @@ var (
 	OrderApply         = declareOrder("apply", fromLeader|afterSigners, OrderHandlers.Apply)
 	OrderWatch         = declareOrder("watch", fromLeader, OrderHandlers.WatchAttempt)
 	OrderDeferral      = declareOrder("deferral", fromLeader|afterSigners, OrderHandlers.Deferral)
+	OrderWithdraw      = declareOrder("withdraw", fromLeader|afterSigners, OrderHandlers.WithdrawSecrets)
 	OrderAcceptedState = declareOrder("holdings", fromLeader, OrderHandlers.AcceptedState)
 	OrderOutput        = declareOrder("output", forRepair, OrderHandlers.ReadOutput)
 
@@ -156,6 +157,7 @@ type RolloutOrders interface {
 	Apply(context.Context, AttemptRequest) (Progress, error)
 	WatchAttempt(context.Context, AttemptRequest) (Progress, error)
 	Deferral(context.Context, None) (Deferral, error)
+	WithdrawSecrets(context.Context, WithdrawRequest) (None, error)
 	// AcceptedState returns the push, secrets and labels that the machine has accepted, without the secrets' values.
 	AcceptedState(context.Context, None) (messages.AcceptedState, error)
 	ReadOutput(context.Context, messages.OutputQuery) (messages.Chunk, error)
@@ -249,6 +251,12 @@ type AttemptRequest struct {
 	// HelperFiles is the digest of the files that the helper has delivered to the machine, or "".
 	// If the machine's copy is damaged or has another digest, apply does not start.
 	HelperFiles string `json:"helper_files,omitempty"`
+}
+
+// WithdrawRequest asks a machine that no push selects to delete secrets. Any other machine does that in an attempt.
+type WithdrawRequest struct {
+	Delete       []string `json:"delete,omitempty"`        // names
+	LabelChanges []string `json:"label_changes,omitempty"` // as in AttemptRequest
 }
 
 // Deferral says whether a deferred machine must still wait. The leader asks after an attempt has ended with "not now".

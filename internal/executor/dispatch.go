@@ -37,6 +37,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		answer.Facts, err = a.facts()
 	case MethodAcceptedState:
 		answer.AcceptedState, err = a.acceptedState(request.Self.Fleet)
+	case MethodWithdraw:
+		err = a.withdrawWithoutAttempt(request.Job.Request)
 	case MethodDeferral:
 		answer.Deferral, err = a.deferral()
 	case MethodOutput:

@@ -71,6 +71,7 @@ const (
 	MethodCheck         Method = "check"    // run the check script
 	MethodFacts         Method = "facts"    // run the facts script
 	MethodAcceptedState Method = "holdings" // list the push, secrets and labels that the machine has accepted
+	MethodWithdraw      Method = "withdraw" // delete the secrets that a machine without a push no longer gets
 	MethodDeferral      Method = "deferral" // ask whether a deferred attempt must still wait
 	MethodCommand       Method = "command"  // start or follow a command of "pacectl run"
 	MethodSigners       Method = "signers"  // update the trusted keys from the fleet's signer list

@@ -105,12 +105,16 @@ type Contact struct {
 
 	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt
 	DeferralEnded bool   // it no longer says "not now"
+
+	Withdrawn      uint64 // its Deployment.SecretsChanged when it last deleted secrets without an attempt
+	CannotWithdraw bool   // the latest order to do that has failed
 }
 
 // Step is what the leader does next.
 type Step struct {
 	Download []downloads.Request // machines fetch a bundle before their attempt is granted
 	Ask      []string            // the ids of the deferred machines, which the leader asks again from time to time
+	Withdraw []string            // the ids of the machines that must delete secrets without an attempt
 	Grant    []fleet.Attempt
 	Busy     bool // machines are applying, or are about to
 	// Spreading has the changes that machines are applying or are queued for. The key is fleet.Change.Family, so all
@@ -207,6 +211,7 @@ func New(v *fleet.View, observed Observations) *Plan {
 	p.timeDownloads()
 	p.admit()
 	p.explainBarriers()
+	p.planWithdrawals()
 	return p
 }
 

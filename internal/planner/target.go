@@ -36,7 +36,7 @@ func (p *Plan) isKeptBack(c fleet.Change, m *machine, push *fleet.Push) bool {
 
 // chooseTarget sets m.push and m.attempt. It leaves m.push nil if m needs a change that is kept back, or has no push.
 func (p *Plan) chooseTarget(m *machine) {
-	if m.newest == nil || !m.newest.RunsOn(m.Member) {
+	if !m.hasBundleToRun() {
 		return
 	}
 	deployment := &m.Deployment

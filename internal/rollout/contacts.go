@@ -47,6 +47,7 @@ type contact struct {
 	attempt     *attempt  // nil unless it has an attempt without a result
 	lines       lastLines // what its failed scripts printed last
 	sideEffects sideEffects
+	withdrawal  withdrawal
 	deferral    *deferral        // its latest answer to whether it is ready; never nil
 	labels      *messages.Labels // as the machine last reported them; nil if it has not
 	name        string           // the name that its scripts see; reported with the labels

@@ -157,6 +157,9 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 	for _, id := range next.Ask {
 		l.askDeferred(ctx, id)
 	}
+	for _, id := range next.Withdraw {
+		l.withdrawSecrets(ctx, v, id)
+	}
 
 	if len(next.Grant) > 0 {
 		if !l.heldCanariesAnswer(ctx, v, observed) {

@@ -126,6 +126,9 @@ func (c *contact) describe(now time.Time, download downloads.Status) planner.Con
 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,
+
+		Withdrawn:      c.withdrawal.done,
+		CannotWithdraw: !c.withdrawal.failed.IsZero(),
 	}
 	if !c.repairableSince.IsZero() {
 		out.RepairableFor = now.Sub(c.repairableSince)

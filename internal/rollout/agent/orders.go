@@ -130,3 +130,10 @@ func (s *Service) Deferral(ctx context.Context, _ api.None) (api.Deferral, error
 		return api.Deferral{}, ctx.Err()
 	}
 }
+
+// WithdrawSecrets deletes the secrets that this machine no longer gets, without an attempt.
+func (s *Service) WithdrawSecrets(ctx context.Context, order api.WithdrawRequest) (api.None, error) {
+	request := s.newRequest(order.LabelChanges)
+	request.Secrets.Delete = order.Delete
+	return api.None{}, s.executor.Withdraw(ctx, request)
+}
