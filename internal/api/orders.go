@@ -235,8 +235,11 @@ type AttemptRequest struct {
 	Soak      time.Duration  `json:"soak_ns,omitempty"` // how long check must keep passing
 	Seen      messages.Phase `json:"seen,omitempty"`    // the phase that the leader knows; answer when it changes
 
-	// RolledBack asks the machine to fail the attempt, instead of running check again. Only OrderWatch reads it.
+	// RolledBack asks the machine to fail the attempt, instead of running check again or rebooting.
+	// Only OrderWatch reads it.
 	RolledBack bool `json:"rolled_back,omitempty"`
+	// Rejected has the numbers of earlier pushes that were rolled back. The machine no longer reboots for those.
+	Rejected []int `json:"rejected,omitempty"`
 
 	// Push is the number of the bundle's push, and Carried lists the changes that the attempt delivers.
 	// Neither is signed, so the machine only shows them, and repeats them in its Progress.

@@ -13,7 +13,8 @@ import (
 
 // bundlesInUse returns the bundles whose scripts may still run.
 func (s *state) bundlesInUse() []*unpacked {
-	return slices.DeleteFunc([]*unpacked{s.LastGood, s.Trying}, func(b *unpacked) bool { return b == nil })
+	all := []*unpacked{s.LastGood, s.Trying, s.Rejected}
+	return slices.DeleteFunc(all, func(b *unpacked) bool { return b == nil })
 }
 
 // attemptsInUse returns the attempts whose folders s needs.

@@ -20,6 +20,7 @@
 //   - phases.go, ready.go, reboot.go and revert.go: the steps of an attempt
 //   - withdraw.go: deleting a secret that the machine no longer gets
 //   - cleanup.go, and package aside: deleting an attempt's folder, but not the data in it
+//   - rejected.go: cancelling the reboot of a push that was rolled back
 //   - script.go, execute.go, and package scripts: running a script
 //   - files.go, and package files: placing the files that a bundle lists
 //   - package run, runs.go and diff.go: signed commands

@@ -72,6 +72,9 @@ func (a *applier) rebootForward(s *state) (messages.Phase, error) {
 	}
 
 	err := a.reboot(s)
+	if errors.Is(err, errRolledBack) {
+		return noPhase, err
+	}
 	s.Status.Error = err.Error()
 	if _, blocked := errors.AsType[blockedError](err); blocked {
 		return messages.Confirming, nil
@@ -106,6 +109,9 @@ func (a *applier) reboot(s *state) error {
 		if !async.Sleep(a.ctx, rebootNotice) {
 			return a.ctx.Err()
 		}
+	}
+	if s.Status.Phase == messages.Rebooting && a.isAbandoned(s) {
+		return errRolledBack
 	}
 	if blocker := a.blocker(s); blocker != "" {
 		if err := a.ctx.Err(); err != nil {
@@ -156,6 +162,7 @@ func inputsOf(header signed.Header, job Job, good *unpacked) string {
 	job.Soak = 0
 	job.Baseline = 0
 	job.Carried = nil
+	job.Rejected = nil
 
 	// Keep only the deletions of secrets that this machine has. Delete also names the secrets of all other machines,
 	// and a new secret for another machine must not make apply run again here.

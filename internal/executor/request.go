@@ -37,6 +37,8 @@ type Request struct {
 	// No script sees them.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
+	// Rejected has the numbers of the pushes that were rolled back for this machine. See rejected.go.
+	Rejected []int `json:"rejected,omitempty"`
 	// Adopt is for a new push of the files that the machine already runs. The machine records the new signature, and
 	// runs no script. Start fails if the machine's last good bundle has other files.
 	Adopt bool `json:"adopt,omitempty"`

@@ -39,6 +39,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 	if rebooted {
 		s.Boot = boot
 		s.RebootDue = false
+		s.RebootFor = nil
 		s.Status.Rebooted = true
 	}
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,6 +40,9 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 
 	s.Restarts = 0
 	s.RebootDue = false
+	// A rollback may return to an earlier push that still needs its reboot.
+	isVoid := func(push int) bool { return push == s.Trying.Push || !errors.Is(cause, errRolledBack) }
+	s.RebootFor = slices.DeleteFunc(slices.Clone(s.RebootFor), isVoid)
 	// If this fails, the machine at worst reboots without need.
 	_ = workdir.RemoveAll(a.folders.path(s.Status.Attempt, workdir.RebootFile))
 	return messages.Reverting

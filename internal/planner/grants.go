@@ -50,6 +50,22 @@ func IsRolledBack(v *fleet.View, m *fleet.Member) bool {
 	return false
 }
 
+// RejectedPushes returns the numbers of the pushes that m must no longer reboot for, because they were rolled back.
+// m's latest attempt must be open.
+func RejectedPushes(v *fleet.View, m *fleet.Member) (numbers []int) {
+	rollout := v.Rollout()
+	next := rollout.Push(m.Deployment.AttemptPush)
+	if next == nil || m.Deployment.Clean() { // After a success, no reboot is due.
+		return nil
+	}
+	for _, push := range rollout.Pushes {
+		if push.Number < next.Number && isRejected(rollout, m, next, push.Number) {
+			numbers = append(numbers, push.Number)
+		}
+	}
+	return numbers
+}
+
 // MayStart reports whether m's latest attempt should still start, if m has not started it yet.
 // The order to apply would have m's present labels and secrets. Anything that is newer than the grant would then reach
 // m without a canary. deployment.Attempt is the state's revision at the grant, so any higher revision is newer.

@@ -226,6 +226,7 @@ func (l *leader) withInputs(
 	if l.node.UsesHelper() && deployment.Upgrade == "" {
 		order.HelperFiles = m.Provision.ConfigDigest
 	}
+	order.Rejected = planner.RejectedPushes(v, m)
 	order.Secrets, err = l.secretsFor(ctx, v, m, leftOut)
 	return order, err
 }
