@@ -3,11 +3,8 @@ package executor
 // This file deletes the secrets that a machine no longer gets. That needs no signature, because it runs nothing.
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 
-	"pace-node/internal/files"
 	"pace-node/internal/format/messages"
 )
 
@@ -21,8 +18,7 @@ func (a *applier) withdraw(s state, update messages.SecretUpdate) error {
 	return nil
 }
 
-// withdrawWithoutAttempt is for a machine that no push selects any more. No attempt will replace its folders, so it
-// also deletes what templates have made of the secrets. The placed files stay.
+// withdrawWithoutAttempt is for a machine that no push selects any more. The placed files stay.
 func (a *applier) withdrawWithoutAttempt(request Request) error {
 	s, err := a.store.current()
 	if err != nil {
@@ -41,12 +37,5 @@ func (a *applier) withdrawWithoutAttempt(request Request) error {
 		a.Log.Warn("Cannot accept the new labels", "error", labelsErr)
 	}
 
-	err = a.withdraw(s, request.Secrets)
-	for _, b := range s.bundlesInUse() {
-		had := func(name string) bool { return b.Secrets[name].Signer != "" }
-		if slices.ContainsFunc(request.Secrets.Delete, had) {
-			err = errors.Join(err, files.DeleteRenderedSecrets(a.folders.path(b.Attempt, "")))
-		}
-	}
-	return err
+	return a.withdraw(s, request.Secrets)
 }
