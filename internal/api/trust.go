@@ -8,6 +8,8 @@ type TrustList struct {
 	V    int          `json:"v"`
 	Keys []TrustedKey `json:"keys"`
 	List string       `json:"list,omitempty"` // which version of the fleet's signer list this machine has, by id
+	// OfOtherFleets has the keys that came with another fleet. They count only if this machine is in that fleet.
+	OfOtherFleets []TrustedKey `json:"of_other_fleets,omitempty"`
 }
 
 // TrustedKey is an operator's public SSH key.

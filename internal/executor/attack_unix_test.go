@@ -171,6 +171,7 @@ func TestSwitchingFleetsAllowsNoDowngrade(t *testing.T) {
 		foreign := func(serial int64) []byte {
 			return m.key.Bundle(t, "other", serial, files{"apply": m.script("foreign")})
 		}
+		m.alsoTrustsIn("other")
 		old := m.bundle(10, "old")
 		m.applies(old)
 		m.applies(m.bundle(20, "current"))

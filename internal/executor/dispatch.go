@@ -49,6 +49,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		err = a.verifier.FollowSigners(request.Self, request.Signers)
 	case MethodSecretFiles:
 		answer.SecretFiles, err = files.ForLeave(a.home.Dir, a.FilesRoot).SecretFiles(ctx)
+	case MethodBind:
+		err = a.verifier.BindKeysForNode(request.Self.Fleet)
 	case MethodLeave:
 		a.largeFiles.DropStaged()
 		err = secrets.DeleteAll(a.home)

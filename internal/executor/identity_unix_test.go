@@ -11,6 +11,7 @@ import (
 
 func TestServiceCannotChangeRootsFleetOrID(t *testing.T) {
 	m := newMachine(t, socketPath(t))
+	m.alsoTrustsIn("staging")
 	staging := m.key.Bundle(t, "staging", 9, files{"apply": m.script("staging")})
 	claim := func(fleet, machine string) {
 		m.request.Fleet = fleet

@@ -55,6 +55,13 @@ func newMachine(t *testing.T, socket string) *machine {
 	return m
 }
 
+// alsoTrustsIn lets the machine's key count in one more fleet, as that fleet's invite does.
+func (m *machine) alsoTrustsIn(fleet string) {
+	m.t.Helper()
+	_, err := m.home.TrustOnce(m.t.Context(), fleet, m.key.Public)
+	check(m.t, err)
+}
+
 // socketPath avoids t.TempDir, whose paths can be too long for a socket.
 func socketPath(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "bundle")

@@ -98,7 +98,7 @@ func TestNoPathLiftsALimit(t *testing.T) {
 		if _, err := chain.Sign(fleet, nil, alone, m.key.Signer); err == nil {
 			t.Error("it has become the last signer")
 		}
-		if trusted, _ := m.home.TrustOnce(t.Context(), full.Public); trusted {
+		if trusted, _ := m.home.TrustOnce(t.Context(), fleet, full.Public); trusted {
 			t.Error("an invite has lifted the limit")
 		}
 

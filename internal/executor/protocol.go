@@ -76,6 +76,7 @@ const (
 	MethodCommand       Method = "command"  // start or follow a command of "pacectl run"
 	MethodSigners       Method = "signers"  // update the trusted keys from the fleet's signer list
 	MethodSecretFiles   Method = "placed"   // list the placed files that hold a secret
+	MethodBind          Method = "bind"     // limit the keys that have no fleet yet to the machine's fleet
 	MethodLeave         Method = "leave"    // delete the secrets, because the machine has left its fleet
 )
 

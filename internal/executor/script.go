@@ -44,7 +44,7 @@ const noReboot = 0
 // mayRun returns the variables for a script of a bundle. It fails if the bundle's signer is no longer trusted, or if
 // the bundle is no longer for this machine.
 func (r *scriptRunner) mayRun(bundle *unpacked) (env []string, err error) {
-	if _, err := r.verifier.CheckKey(bundle.Signer); err != nil {
+	if _, err := r.verifier.CheckKey(bundle.Fleet, bundle.Signer); err != nil {
 		return nil, err
 	}
 	return r.environment(bundle)
@@ -67,7 +67,7 @@ func (r *scriptRunner) environment(bundle *unpacked) ([]string, error) {
 	if err := r.folders.secretsOf(bundle).WithdrawUnselected(assigned); err != nil {
 		return nil, fmt.Errorf("cannot delete a secret of the machine's earlier labels: %w", err)
 	}
-	if err := r.verifier.CheckLimit(bundle.Signer, assigned); err != nil {
+	if err := r.verifier.CheckLimit(bundle.Fleet, bundle.Signer, assigned); err != nil {
 		return nil, err
 	}
 	if err := trust.CheckSelector(bundle.Header, bundle.Machine, assigned); err != nil {

@@ -137,7 +137,7 @@ func TestRemovedSignerRunsNothing(t *testing.T) {
 		m.follows(removes(t, both, alice, bob))
 		m.rejects("the version before", fleet, both.Signed())
 		m.rejects("bob's fork", fleet, removes(t, both, bob, alice).Signed())
-		if trusted, _ := m.home.TrustOnce(t.Context(), bob.Public); trusted {
+		if trusted, _ := m.home.TrustOnce(t.Context(), fleet, bob.Public); trusted {
 			t.Fatal("an invite brought the key back")
 		}
 		check(t, m.home.ExpectSigners(fleet, both.Latest().ID))
@@ -227,6 +227,7 @@ func TestNewMachineJoinsTheChain(t *testing.T) {
 
 	// An invite to another fleet ends the old list's authority.
 	check(t, invited.home.ExpectSigners("other", ""))
+	check(t, invited.home.Trust(t.Context(), carol.Public))
 	other, err := signed.Chain{}.Sign("other", []signed.Key{carol.Public}, nil, carol.Signer)
 	check(t, err)
 	check(t, invited.FollowSigners(t.Context(), in("other"), other.Signed()))
@@ -239,6 +240,7 @@ func TestNewMachineJoinsTheChain(t *testing.T) {
 
 func TestServiceCannotFetchAnotherFleetsSigners(t *testing.T) {
 	m := newMachine(t, socketPath(t))
+	m.alsoTrustsIn("staging")
 	intern := bundletest.NewKey(t)
 	staging, err := signed.Chain{}.Sign("staging", []signed.Key{m.key.Public, intern.Public}, nil, m.key.Signer)
 	check(t, err)

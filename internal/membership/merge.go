@@ -20,11 +20,10 @@ import (
 // voters must stay in the old fleet until the order has reached the members that are online.
 const mergeDelay = 3 * time.Second
 
-// AfterMerge tells the operator what to do after a merge. Under systemd, the part of pace-node that runs scripts as
-// the executor saves the fleet's id in identity.json, and refuses what is signed for another fleet. The unprivileged
-// node cannot change that file. So after a merge, the file still has the old fleet's id, until the operator removes it.
-const AfterMerge = "Under systemd, each machine that moves in a merge is blocked until you run there: " +
-	"sudo rm /var/lib/pace-node-bundle/identity.json"
+// AfterMerge tells the operator what to do after a merge, because a trusted key counts only in the fleet that it came
+// with. Under systemd, that command also says how to clear the executor's record of the old fleet.
+const AfterMerge = "A machine that moves in a merge accepts nothing signed until you run there: " +
+	"sudo pacectl trust FILE.pub"
 
 // SplitEvidence looks up a machine that says it is in another fleet. If this fleet still lists that machine with the
 // same key, this fleet may have split. The result says whether the machine is a voter here, a learner, or no member.

@@ -60,6 +60,14 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 		}
 	}
 
+	// The signing keys of this fleet must not count in the next one. A machine may leave even if that fails.
+	if to := move.Transition.To; to == formation.Solitary || to == formation.Pending {
+		if err := m.BindKeys(ctx); err != nil {
+			m.Env.Log.Warn("Cannot limit the newest signing keys to this fleet. To list them, run: sudo pacectl trust",
+				"error", err.Error())
+		}
+	}
+
 	m.publish(func(status *Status) { status.Moving = move.Transition.Rebuild })
 	m.Env.Failpoint("node.move.record.before")
 	err := m.save(func(rec *statedir.Record) error { return m.applyMove(rec, move, from) })

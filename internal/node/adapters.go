@@ -56,6 +56,13 @@ func (a fleetAdapter) ResumedEarly() bool            { return a.manager.Status()
 func (a fleetAdapter) SetResumedEarly(is bool) error { return a.manager.SetResumedEarly(is) }
 func (a fleetAdapter) EndRestore() error             { return a.manager.EndRestore() }
 
+func (a fleetAdapter) Fleet() (id string, established bool) {
+	status := a.manager.Status()
+	// status.Established is the saved copy, which comes a moment later. During a move, the state is the old fleet's.
+	justEstablished := status.Fleet != nil && status.Fleet.FleetID() == status.FleetID && status.Fleet.Established()
+	return status.FleetID, status.Established || justEstablished
+}
+
 func (a fleetAdapter) FormerLabels() messages.FormerLabels {
 	return messages.FormerLabels(a.manager.Status().FormerLabels)
 }

@@ -77,7 +77,7 @@ func (s systemd) Purge(ctx context.Context, name string, report *host.Report) er
 func (s systemd) purgeSettings(report *host.Report) error {
 	deleted := []string{
 		trust.RootKeysFile, configDir + "/" + terms.KeyHistoryFile, configDir + "/" + terms.SignersFile,
-		configDir + "/" + terms.KeysLockFile,
+		configDir + "/" + terms.KeysLockFile, configDir + "/" + terms.KeyFleetsFile,
 		settingsFile + ".rpmsave", optionsFile + ".rpmsave", settingsFile + ".rpmnew", optionsFile + ".rpmnew",
 		unitDir + foundingDropIn, unfinishedInstall, unprovenSettings,
 	}

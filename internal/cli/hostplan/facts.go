@@ -43,9 +43,9 @@ type Facts struct {
 type Node struct {
 	HasService bool     `json:"has_service"`
 	Running    bool     `json:"running"`
-	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys
+	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys that count in its fleet
 	Removed    []string `json:"removed"`     // the fingerprints of the signing keys that it has removed
-	SignerList bool     `json:"signer_list"` // it follows a fleet's signer list
+	SignerList bool     `json:"signer_list"` // it follows its fleet's signer list
 	// Labels are those that its scripts see. It is nil if the host does not say.
 	Labels map[string]string `json:"labels"`
 

@@ -41,8 +41,13 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	_, _, hasAccount := h.Account()
 	node := hostplan.Node{HasService: service.Installed && hasAccount, Running: service.Running}
 
+	record, key, stateErr := m.readKey()
+	if stateErr != nil && !errors.Is(stateErr, statedir.ErrEmpty) {
+		return statedir.Explain(stateErr, m.Config.StateDir)
+	}
+
 	home := trust.Locate(m.Config.StateDir)
-	keys, keysErr := home.Keys()
+	keys, keysErr := home.KeysFor(record.FleetID)
 	following, followingErr := home.Following()
 	if err := errors.Join(keysErr, followingErr); err != nil {
 		return err
@@ -50,7 +55,7 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	for _, key := range keys {
 		node.Trusted = append(node.Trusted, key.Fingerprint())
 	}
-	node.SignerList = following.ID != ""
+	node.SignerList = following.ID != "" && following.Fleet == record.FleetID
 	if node.Removed, err = home.RemovedKeys(); err != nil {
 		return err
 	}
@@ -59,11 +64,7 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 		maps.Copy(node.Labels, labels.Assigned())
 	}
 
-	record, key, err := m.readKey()
-	if err != nil && !errors.Is(err, statedir.ErrEmpty) {
-		return statedir.Explain(err, m.Config.StateDir)
-	}
-	if err == nil {
+	if stateErr == nil {
 		proof := key.Sign(wire.HostProofMessage(nonce, key.Public()))
 		node.Key = key.Public()
 		node.Proof = proof[:]

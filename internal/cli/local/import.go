@@ -66,7 +66,7 @@ func (m *Machine) ImportBackup(ctx context.Context, input io.Reader) error {
 		diskSize: header.DiskSize,
 		start:    statedir.FirstStart{Entropy: func(seed []byte) { copy(seed, header.Seed[:]) }, Now: header.At},
 		setKeys: func(home trust.Home, fleetID string) error {
-			if err := home.TrustOnly(ctx, signer); err != nil {
+			if err := home.TrustOnly(ctx, fleetID, signer); err != nil {
 				return err
 			}
 			return home.ExpectSigners(fleetID, header.SignerList)

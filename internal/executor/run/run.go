@@ -234,7 +234,7 @@ func (s *Service) findOrStart(job Job, archive io.Reader) (*execution, messages.
 	if err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
-	if err := s.cfg.Verifier.CheckLimit(signer, labels.Assigned); err != nil {
+	if err := s.cfg.Verifier.CheckLimit(cmd.Fleet, signer, labels.Assigned); err != nil {
 		return nil, RefuseCommand(err.Error())
 	}
 	if cmd.Folder != nil && !job.HasArchive {
@@ -265,7 +265,7 @@ func (s *Service) authorizeCommand(job Job, record startedList) (cmd signed.Comm
 	if cmd.ID != job.Order.ID {
 		return cmd, signer, errors.New("the run was signed under another id")
 	}
-	if _, err := s.cfg.Verifier.CheckKey(signer); err != nil {
+	if _, err := s.cfg.Verifier.CheckKey(job.Identity.Fleet, signer); err != nil {
 		return cmd, signer, err
 	}
 	if err := cmd.Allows(job.Identity.Fleet, job.Identity.Machine, job.Order.MachineProof, time.Now()); err != nil {

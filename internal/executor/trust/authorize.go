@@ -20,9 +20,9 @@ var (
 	ErrNotSelected = errors.New("it is signed for other machines")
 )
 
-// CheckKey returns all trusted keys, or an error if fingerprint is not one of them.
-func (v *Verifier) CheckKey(fingerprint string) ([]signed.Key, error) {
-	keys, err := v.Keys()
+// CheckKey returns the keys that count in a fleet, or an error if fingerprint is not one of them.
+func (v *Verifier) CheckKey(fleet, fingerprint string) ([]signed.Key, error) {
+	keys, fleets, err := v.keysAndFleets()
 	switch {
 	case err != nil:
 		return nil, err
@@ -31,8 +31,11 @@ func (v *Verifier) CheckKey(fingerprint string) ([]signed.Key, error) {
 	case signed.IndexKey(keys, fingerprint) < 0:
 		return nil, fmt.Errorf("%w: %s; to list this machine's keys, run on it: sudo pacectl trust",
 			ErrUntrusted, fingerprint)
+	case !fleets.counts(fingerprint, fleet):
+		return nil, fmt.Errorf("%w in this fleet: %s; to trust it here too, run on that machine: "+
+			"sudo pacectl trust FILE.pub", ErrUntrusted, fingerprint)
 	}
-	return keys, nil
+	return fleets.filter(keys, fleet), nil
 }
 
 // AuthorizeBundle decides whether this machine may run the bundle with header h, and returns the machine's labels.
@@ -41,7 +44,7 @@ func (v *Verifier) CheckKey(fingerprint string) ([]signed.Key, error) {
 func (v *Verifier) AuthorizeBundle(
 	floors Floors, h signed.Header, claim Claim, labelsAfter func(Claim) (messages.Labels, error),
 ) (_ messages.Labels, floor string, _ error) {
-	keys, err := v.CheckKey(h.Key)
+	keys, err := v.CheckKey(claim.Fleet, h.Key)
 	if err != nil {
 		return messages.Labels{}, "", err
 	}
@@ -51,12 +54,14 @@ func (v *Verifier) AuthorizeBundle(
 	if err := v.CheckIdentity(claim.Identity); err != nil {
 		return messages.Labels{}, "", err
 	}
+	// A fleet with a push is established, so do not rely on the node to ask. A full disk must not block the push.
+	_ = v.BindKeys(claim.Fleet)
 
 	labels, err := labelsAfter(claim)
 	if err != nil {
 		return messages.Labels{}, "", err
 	}
-	err = v.CheckLimit(h.Key, labels.Assigned)
+	err = v.CheckLimit(claim.Fleet, h.Key, labels.Assigned)
 	if err == nil {
 		err = CheckSelector(h, claim.Machine, labels.Assigned)
 	}
@@ -69,10 +74,10 @@ func (v *Verifier) AuthorizeBundle(
 	return labels, floorOf(keys, h.Key), v.checkAge(floors, h, keys, claim.Machine, labels.Assigned)
 }
 
-// CheckLimit returns an error unless a key is trusted, and may sign for a machine with these labels.
+// CheckLimit returns an error unless a key counts in a fleet, and may sign for a machine with these labels.
 // Pass only the labels that this package has verified itself, and never labels that the node claims.
-func (v *Verifier) CheckLimit(fingerprint string, labels map[string]string) error {
-	keys, err := v.CheckKey(fingerprint)
+func (v *Verifier) CheckLimit(fleet, fingerprint string, labels map[string]string) error {
+	keys, err := v.CheckKey(fleet, fingerprint)
 	if err != nil {
 		return err
 	}

@@ -84,8 +84,20 @@ func (v *Verifier) CheckIdentity(claimed Identity) error {
 	otherFleet := recorded.Fleet != "" && recorded.Fleet != claimed.Fleet
 	otherMachine := recorded.Machine != "" && recorded.Machine != claimed.Machine
 	if otherFleet || otherMachine {
-		return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
-			ErrIdentity, display.Argument(v.identityPath()))
+		return v.identityChanged()
 	}
 	return v.WriteJSON(identityFile, claimed)
+}
+
+// CheckRecordedFleet returns ErrIdentity if the executor's record names another fleet. It records nothing.
+func (h Home) CheckRecordedFleet(fleet string) error {
+	if recorded, _ := h.readIdentity(); h.keepsIdentity() && recorded.Fleet != "" && recorded.Fleet != fleet {
+		return h.identityChanged()
+	}
+	return nil
+}
+
+func (h Home) identityChanged() error {
+	return fmt.Errorf("%w; if you expect that, as after a merge, run on it: sudo rm %s",
+		ErrIdentity, display.Argument(h.identityPath()))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,7 +17,8 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// Keys returns the trusted keys; none if the file is missing. It fails if other accounts can change the file.
+// Keys returns the trusted keys of all fleets; none if the file is missing. To verify a signature, use KeysFor.
+// It fails if other accounts can change the file.
 func (h Home) Keys() ([]signed.Key, error) {
 	data, err := os.ReadFile(h.KeysFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -46,16 +48,19 @@ func (h Home) Keys() ([]signed.Key, error) {
 }
 
 // Trust lets key sign bundles for this machine, and starts the root unit's socket, if any. It is safe to repeat.
+// The key counts in the fleet that the next call of BindKeys names, and in those that it already has.
 // It refuses a key that the fleet has removed, or that this machine already trusts with a limit.
 // A key that the signer list limits gets that limit.
 // The error wraps fs.ErrPermission if this account may not change the keys.
-func (h Home) Trust(ctx context.Context, key signed.Key) error {
+func (h Home) Trust(ctx context.Context, key signed.Key) error { return h.trustIn(ctx, nextFleet, key) }
+
+func (h Home) trustIn(ctx context.Context, fleet string, key signed.Key) error {
 	if err := h.makeKeysFolder(); err != nil {
 		return err
 	}
 
 	unlock := h.lockKeys()
-	err := h.addKey(key)
+	err := h.addKey(fleet, key)
 	unlock()
 	if err != nil {
 		return err
@@ -63,8 +68,8 @@ func (h Home) Trust(ctx context.Context, key signed.Key) error {
 	return h.systemctl(ctx, "start", SocketUnit)
 }
 
-// addKey adds key to KeysFile. The caller holds the lock of the keys.
-func (h Home) addKey(key signed.Key) error {
+// addKey adds key to KeysFile, and lets it count in a fleet. The caller holds the lock of the keys.
+func (h Home) addKey(fleet string, key signed.Key) error {
 	if err := signed.CheckKeyType(key); err != nil {
 		return err
 	}
@@ -79,16 +84,28 @@ func (h Home) addKey(key signed.Key) error {
 	if err != nil {
 		return err
 	}
+	oldFleets, err := h.keyFleets()
+	if err != nil {
+		return err
+	}
 
-	if only := signed.LimitOf(keys, key.Fingerprint()); len(only) > 0 {
+	// A key of another fleet gets this one too, and keeps its limit.
+	if only := signed.LimitOf(oldFleets.filter(keys, fleet), key.Fingerprint()); len(only) > 0 {
 		return fmt.Errorf("%s signs only for %s, and a key's limit never changes; use another key",
 			key.Fingerprint(), only)
 	}
 	if only, isLimited := following.Limits[key.Fingerprint()]; isLimited {
 		key.Only = only
 	}
+
+	fleets := maps.Clone(oldFleets)
 	if signed.IndexKey(keys, key.Fingerprint()) < 0 {
 		keys = append(keys, key)
+		fleets[key.Fingerprint()] = nil
+	}
+	fleets.add(key.Fingerprint(), fleet)
+	if err := h.saveKeyFleets(oldFleets, fleets); err != nil {
+		return err
 	}
 	return h.writeKeys(keys)
 }

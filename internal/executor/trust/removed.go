@@ -20,21 +20,21 @@ import (
 // Two things add keys by themselves: an invite, and the signer list, which names the keys that the whole fleet trusts.
 // Neither adds a removed key again.
 
-// TrustOnce trusts the signing key of an invite, unless that key was trusted before and has been removed.
+// TrustOnce trusts the signing key of a fleet's invite, unless that key was trusted before and has been removed.
 // It may be called repeatedly, and returns false without an error only for a removed key.
 // Invites stay in settings and install scripts, so a restart or an upgrade must not undo the removal.
-func (h Home) TrustOnce(ctx context.Context, key signed.Key) (trusted bool, err error) {
+func (h Home) TrustOnce(ctx context.Context, fleet string, key signed.Key) (trusted bool, err error) {
 	if err := h.makeKeysFolder(); err != nil {
 		return false, err
 	}
-	if trusted, err = h.addKeyOnce(key); err != nil || !trusted {
+	if trusted, err = h.addKeyOnce(fleet, key); err != nil || !trusted {
 		return false, err
 	}
 	return true, h.systemctl(ctx, "start", SocketUnit)
 }
 
 // addKeyOnce changes the files for TrustOnce.
-func (h Home) addKeyOnce(key signed.Key) (trusted bool, err error) {
+func (h Home) addKeyOnce(fleet string, key signed.Key) (trusted bool, err error) {
 	unlock := h.lockKeys()
 	defer unlock()
 
@@ -52,7 +52,7 @@ func (h Home) addKeyOnce(key signed.Key) (trusted bool, err error) {
 	if wasRemoved {
 		return false, nil
 	}
-	if err := h.addKey(key); err != nil {
+	if err := h.addKey(fleet, key); err != nil {
 		return false, err
 	}
 	// Add the key to the history now. Then it counts as removed even if somebody deletes it with an editor.
@@ -101,15 +101,15 @@ func (h Home) ForgetFleetKeys() error {
 	return h.writeHistory(slices.DeleteFunc(old.history, wasTrusted))
 }
 
-// TrustOnly is Trust, but first drops all other keys. Unlike removed keys, they can come back with a signer list.
-func (h Home) TrustOnly(ctx context.Context, key signed.Key) error {
+// TrustOnly trusts key in a fleet, and drops all other keys. Unlike removed keys, a signer list can bring them back.
+func (h Home) TrustOnly(ctx context.Context, fleet string, key signed.Key) error {
 	if err := h.ForgetFleetKeys(); err != nil {
 		return err
 	}
 	if err := h.writeKeys(nil); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return h.Trust(ctx, key)
+	return h.trustIn(ctx, fleet, key)
 }
 
 // ErrHistoryUnreadable means that the file key-history exists, but cannot be read.

@@ -4,6 +4,7 @@ package terms
 // own folders. Elsewhere, these files are in the node's state directory.
 const (
 	TrustedKeysFile = "trusted-keys" // keys that may sign bundles
+	KeyFleetsFile   = "key-fleets"   // the fleets in which each of those keys counts
 	KeyHistoryFile  = "key-history"  // keys that were ever trusted, so that an old invite cannot undo a key's removal
 	SignersFile     = "signers"      // the version of the fleet's signer list that TrustedKeysFile follows
 	KeysLockFile    = "keys.lock"    // locked while a process changes the trusted keys

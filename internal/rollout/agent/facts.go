@@ -37,7 +37,7 @@ func (s *Service) ScriptFacts() ScriptFacts {
 // Only the goroutine of Loop calls collectFacts and uses s.factsResult, so that field needs no lock.
 func (s *Service) collectFacts(ctx context.Context, status executor.Status) {
 	var result executor.FactsResult
-	if status.HasFacts {
+	if status.HasFacts && !s.isOfFormerFleet(status) {
 		var err error
 		if result, err = unlessItHangs(ctx, s, status, s.executor.Facts); err != nil {
 			// The executor itself has failed or is busy, so use this node's copy of the executor's last result.

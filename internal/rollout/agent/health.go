@@ -22,8 +22,22 @@ const checkGap = 2 * time.Second
 // fleet a commit, and a daemon may rewrite a file all day. The start of a drift is always reported.
 var driftRate = limit.Rate{Burst: 5, Every: 3 * time.Hour}
 
+// isOfFormerFleet reports whether an attempt was for a fleet that this machine has left.
+// The keys of that fleet no longer count, so the scripts that they have signed must not run.
+func (s *Service) isOfFormerFleet(last executor.Status) bool {
+	fleetID, _ := s.node.Fleet()
+	return last.Fleet != "" && last.Fleet != fleetID
+}
+
 // check runs the check script once, and returns the status of the latest attempt. last is the status before that.
 func (s *Service) check(ctx context.Context, last executor.Status) executor.Status {
+	if s.isOfFormerFleet(last) {
+		s.setHangs(false)
+		s.setDrift("")
+		s.setHealth("", "")
+		return last
+	}
+
 	status, err := unlessItHangs(ctx, s, last, s.executor.Check)
 	if err == nil && ctx.Err() == nil {
 		s.setHangs(false)
@@ -53,7 +67,7 @@ func (s *Service) check(ctx context.Context, last executor.Status) executor.Stat
 // operator must know whether the change is to blame, and the last periodic check may be five minutes old.
 func (s *Service) checkBefore(ctx context.Context, order api.AttemptRequest, last executor.Status) {
 	mayRevert := !order.Adopt && !order.Repair
-	if !mayRevert || !last.HasCheck {
+	if !mayRevert || !last.HasCheck || s.isOfFormerFleet(last) {
 		return
 	}
 
