@@ -60,11 +60,12 @@ func (m *Manager) Move(ctx context.Context, move Move) error {
 		}
 	}
 
-	// The signing keys of this fleet must not count in the next one. A machine may leave even if that fails.
+	// The signing keys of this fleet must not count in the next one.
 	if to := move.Transition.To; to == formation.Solitary || to == formation.Pending {
 		if err := m.BindKeys(ctx); err != nil {
-			m.Env.Log.Warn("Cannot limit the newest signing keys to this fleet. To list them, run: sudo pacectl trust",
-				"error", err.Error())
+			m.Env.Board.RaiseBriefly(conditions.FormationMoveRefused,
+				"Cannot keep the signing keys out of the next fleet: "+err.Error(), m.Env.Dir.Path())
+			return err
 		}
 	}
 

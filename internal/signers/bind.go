@@ -9,10 +9,16 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pace-node/internal/util/async"
 )
 
-// bindTimeout is how long the executor may take to bind the keys. A machine that leaves its fleet waits for that.
-const bindTimeout = 8 * time.Second
+const (
+	// bindTimeout is how long the executor may take to bind the keys.
+	bindTimeout = 8 * time.Second
+	// rootUnitExit is how long an idle root unit needs to exit. After an upgrade, only then does the new version start.
+	rootUnitExit = 7 * time.Second
+)
 
 // bindState is this machine's last try to bind its keys. The lock is held during a whole try.
 type bindState struct {
@@ -32,19 +38,27 @@ func (s *Service) isInNewFleet() bool {
 // keepKeysBound binds the keys when the machine enters a fleet, and later those that somebody adds with an editor.
 func (s *Service) keepKeysBound(ctx context.Context, when whenToTry) {
 	if when == tryAgain || s.isInNewFleet() {
-		// The next try repeats a failure. It is normal while the root unit of the previous version still runs.
-		_ = s.BindKeys(ctx)
+		_ = s.bindKeys(ctx) // After a failure, Loop retries.
 	}
 }
 
-// BindKeys limits the keys that have no fleet yet to this machine's fleet, if the machine is in one for good.
-// Call it before the machine leaves that fleet.
-func (s *Service) BindKeys(ctx context.Context) error {
+// BindKeysBeforeLeaving binds the keys a last time. After an error, the machine must stay in its fleet for now,
+// because nothing else says which fleet those keys came with.
+func (s *Service) BindKeysBeforeLeaving(ctx context.Context) error {
+	if s.bindKeys(ctx) == nil {
+		return nil
+	}
+	async.Sleep(ctx, rootUnitExit)
+	return s.bindKeys(ctx)
+}
+
+// bindKeys limits the keys that have no fleet yet to this machine's fleet, if the machine is in one for good.
+func (s *Service) bindKeys(ctx context.Context) error {
 	s.bind.Lock()
 	defer s.bind.Unlock()
 
 	// Read the keys first. A key that somebody adds after the machine has left must not get the old fleet.
-	unbound, err := s.cfg.Home.UnboundKeys()
+	unbound, _ := s.cfg.Home.UnboundKeys() // While a file is damaged, no key counts. That must not stop a move.
 	fleetID, established := s.node.Fleet()
 	if !established {
 		return nil
@@ -52,8 +66,8 @@ func (s *Service) BindKeys(ctx context.Context) error {
 	if s.bind.fleet.Swap(fleetID) != fleetID {
 		s.bind.bound = nil
 	}
-	if err != nil || len(unbound) == 0 || slices.Equal(unbound, s.bind.bound) {
-		return err
+	if len(unbound) == 0 || slices.Equal(unbound, s.bind.bound) {
+		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, bindTimeout)

@@ -35,10 +35,6 @@ func TestOldKeysDoNotMoveWithAMachine(t *testing.T) {
 
 	runWith := func(key string) string { return "pacectl run host3 --key=/root/" + key + " -- true" }
 	awaitOnline := func(voter *kit.Host) { voter.Until("pacectl machines online | grep -q host3") }
-	remove := func(voter *kit.Host) {
-		voter.Run("pacectl remove host3 --yes")
-		h.Await("mode", "solitary")
-	}
 
 	// Without the file, the machine is as after an upgrade. Its keys go on counting.
 	h.Install(kit.New, oldInvite)
@@ -48,7 +44,11 @@ func TestOldKeysDoNotMoveWithAMachine(t *testing.T) {
 
 	// Neither that key nor one from an editor outlasts a removal, at which no administrator is present.
 	h.Run("cat /root/edited.pub >>/etc/pace-node/trusted-keys")
-	remove(old)
+	h.Run("systemctl stop pace-node-bundle.socket pace-node-bundle.service")
+	old.Run("pacectl remove host3 --yes")
+	h.Until("pacectl node --json | grep formation-move-refused") // It waits for the root unit.
+	h.Run("systemctl start pace-node-bundle.socket")
+	h.Await("mode", "solitary")
 	h.Run("pacectl trust /root/own.pub", keyless+" pacectl join")
 	awaitOnline(next)
 	next.Run(runWith("own")) // control
@@ -64,7 +64,8 @@ func TestOldKeysDoNotMoveWithAMachine(t *testing.T) {
 	old.Run("pacectl trust /root/baked.pub")
 	h.Run("cat /root/baked.pub >>/etc/pace-node/trusted-keys", "mount --bind -o ro /etc/pace-node /etc/pace-node")
 	next.Run(runWith("baked")) // control
-	remove(next)
+	next.Run("pacectl remove host3 --yes")
+	h.Await("mode", "solitary")
 	h.Run("systemctl stop pace-node", "pace-node --reset-identity",
 		old.Run("pacectl invite 2>/dev/null").Output+" pacectl join --no-wait", "systemctl start pace-node")
 	awaitOnline(old)
