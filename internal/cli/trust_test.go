@@ -27,6 +27,8 @@ func (c computer) Installed() bool      { return false }
 
 func (c computer) StoredSettings() (map[string]host.Setting, error) { return nil, nil }
 
+func (computer) Account() (uid, gid int, ok bool) { return 0, 0, false }
+
 func TestTrustNeedsANodeThatWillUseTheKey(t *testing.T) {
 	for _, variable := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {
 		t.Setenv(variable, t.TempDir())
