@@ -31,7 +31,7 @@ func (a *applier) removeUnusedFolders(s *state) {
 	keeper := a.folders.keeper
 	for _, attempt := range keeper.Attempts() {
 		if !slices.Contains(s.attemptsInUse(), attempt) {
-			keeper.Remove(attempt)
+			_ = keeper.Remove(attempt)
 		}
 	}
 

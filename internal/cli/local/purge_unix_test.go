@@ -188,3 +188,17 @@ func TestPurgeKeepsTheUsersFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestPurgeSetsAsideTheDataOfABundle(t *testing.T) {
+	h := newPurgeable(t)
+	h.write("/bundles/1/bundle/data/db", "mine")
+	h.write("/bundles/1/provisioned/secrets/db", "horse")
+
+	notes, err := h.purge()
+	if left := h.files(); err != nil || len(left) != 1 || !strings.HasSuffix(left[0], "/data/db") {
+		t.Errorf("left %q: %v", left, err)
+	}
+	if !strings.Contains(strings.Join(notes, " "), "set-aside") {
+		t.Errorf("the notes do not name the data: %q", notes)
+	}
+}

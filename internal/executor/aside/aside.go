@@ -13,6 +13,7 @@ package aside
 import (
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -59,7 +60,8 @@ func (k *Keeper) Attempts() (attempts []int64) {
 
 // Remove sets aside the data in the folder of an attempt, and deletes the rest.
 // Data that cannot move stays where it is, and so does whatever cannot be deleted. So call Remove again later.
-func (k *Keeper) Remove(attempt int64) {
+// The error is only about data.
+func (k *Keeper) Remove(attempt int64) (stays error) {
 	found := k.scan(attempt, everyEntry)
 	data := k.load(attempt).entriesWithData(found)
 
@@ -71,19 +73,31 @@ func (k *Keeper) Remove(attempt int64) {
 	}
 
 	place := k.newPlace()
-	allMoved := true
 	for _, name := range data {
 		path := k.path(attempt, workdir.FilesDir, name)
 		if err := k.move(path, filepath.Join(place, name), found[name]); err != nil {
 			k.Log.Warn("Cannot set aside the data in a bundle's folder, so it stays there", "path", path, "error", err)
 			k.addNews(path)
-			allMoved = false
+			stays = fmt.Errorf("cannot set aside %s: %w", path, err)
 		}
 	}
-	if allMoved {
+	if stays == nil {
 		k.LargeFiles.RemoveAll(k.path(attempt))
 		k.setUnsaved(attempt, nil)
 	}
+	return stays
+}
+
+// BeforePurge removes the folders of all attempts in dir, which is the Home.Dir of an executor that has stopped.
+// It fails if data stays in one of them, because the purge would delete it.
+func BeforePurge(dir string) error {
+	largeFiles := largefiles.Open(largefiles.Config{Dir: dir})
+	k := &Keeper{Dir: dir, LargeFiles: largeFiles, Log: slog.New(slog.DiscardHandler)}
+	var errs []error
+	for _, attempt := range k.Attempts() {
+		errs = append(errs, k.Remove(attempt))
+	}
+	return errors.Join(errs...)
 }
 
 // pathsExcept lists a folder, without some of its entries.

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/workdir"
@@ -34,6 +35,8 @@ type record struct {
 	Files map[string][]uint64 `json:"files"`
 	// Writes has the entries that each script has changed in its first run; see Keeper.Watch.
 	Writes map[string][]string `json:"writes"`
+	// Built is when apply ended. It is also the file's modification time, because the deb's purge cannot read marks.
+	Built time.Time `json:"built"`
 }
 
 // load returns an empty record if the file is missing or damaged.
@@ -57,6 +60,7 @@ func (k *Keeper) save(attempt int64, r record) {
 		k.setUnsaved(attempt, &r)
 	} else {
 		k.setUnsaved(attempt, nil)
+		_ = os.Chtimes(k.path(attempt, recordFile), r.Built, r.Built)
 	}
 }
 

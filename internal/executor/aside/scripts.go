@@ -25,6 +25,7 @@ func (k *Keeper) NoteBuilt(attempt int64) {
 		r.note(top, e)
 	}
 	if len(before) == 0 || !maps.EqualFunc(before, r.Files, slices.Equal) {
+		r.Built = time.Now()
 		k.save(attempt, r)
 	}
 }
@@ -106,11 +107,11 @@ func (k *Keeper) NoteUnrecorded(attempt int64, endOf func() time.Time) {
 		return
 	}
 
-	end := endOf()
 	r := k.load(attempt)
+	r.Built = slices.MaxFunc([]time.Time{first.ModTime(), endOf()}, time.Time.Compare)
 	for top, e := range k.scan(attempt, everyEntry) {
 		e.files = slices.DeleteFunc(e.files, func(f file) bool {
-			return f.stamp.ChangedAt().Before(first.ModTime()) || f.stamp.ChangedAt().After(end)
+			return f.stamp.ChangedAt().Before(first.ModTime()) || f.stamp.ChangedAt().After(r.Built)
 		})
 		r.note(top, e)
 	}
