@@ -34,6 +34,9 @@ func (a *applier) removeUnusedFolders(s *state) {
 			_ = keeper.Remove(attempt)
 		}
 	}
+	for _, attempt := range s.attemptsInUse() {
+		keeper.NoteUntouched(attempt)
+	}
 
 	sideEffects := s.Status.SideEffects
 	sideEffects.SetAside = appendPaths(sideEffects.SetAside, keeper.TakeNews())

@@ -182,3 +182,27 @@ func TestOnlyChangedLargeFilesAreSetAside(t *testing.T) {
 	m.serviceWrites(3, videoPath, "edited")
 	m.wantSetAside(m.failsTo(3, m.stages(m.videoPush(4, "bad", nil, "false"), len(video))), files{"video": "edited"})
 }
+
+// The deb's purge keeps each file that has changed since the modification time of built.json.
+func TestRecordIsOnlyOlderThanData(t *testing.T) {
+	m := newMachine(t, "")
+	isNewer := func(name string) bool {
+		record, err := os.Stat(m.inBundle(2, "../built.json"))
+		check(t, err)
+		stamp, err := largefiles.StampOf(m.inBundle(2, name))
+		check(t, err)
+		return stamp.ChangedAt().After(record.ModTime())
+	}
+	m.applies(m.stages(m.videoPush(1, "v1", nil), len(video)))
+	m.applies(m.stages(m.videoPush(2, "v2", nil, "echo $$ >built"), 0))
+	m.failsTo(2, m.stages(m.videoPush(3, "bad", nil, "false"), 0))
+	if isNewer("built") || isNewer(videoPath) {
+		t.Error("a purge would keep a built or a large file")
+	}
+
+	m.serviceWrites(2, "order", "new")
+	m.failsTo(2, m.stages(m.videoPush(4, "bad", nil, "false"), 0))
+	if !isNewer("order") {
+		t.Error("a purge would delete the data")
+	}
+}

@@ -35,7 +35,8 @@ type record struct {
 	Files map[string][]uint64 `json:"files"`
 	// Writes has the entries that each script has changed in its first run; see Keeper.Watch.
 	Writes map[string][]string `json:"writes"`
-	// Built is when apply ended. It is also the file's modification time, because the deb's purge cannot read marks.
+	// Built is the last time at which the folder is known to have had no data. It is also the file's modification time,
+	// because packaging/linux/deb/postrm cannot read marks.
 	Built time.Time `json:"built"`
 }
 

@@ -20,12 +20,22 @@ import (
 // Call it once the bundle is unpacked, and after the attempt's own before-files and apply.
 func (k *Keeper) NoteBuilt(attempt int64) {
 	r := k.load(attempt)
+	r.Built = time.Now()
 	before := maps.Clone(r.Files)
 	for top, e := range k.scan(attempt, everyEntry) {
 		r.note(top, e)
 	}
 	if len(before) == 0 || !maps.EqualFunc(before, r.Files, slices.Equal) {
-		r.Built = time.Now()
+		k.save(attempt, r)
+	}
+}
+
+// NoteUntouched renews record.Built if the folder has no data. Call it at the end of each attempt.
+// Otherwise the deb's purge would keep what a revert has built, and each large file that has lost a link.
+func (k *Keeper) NoteUntouched(attempt int64) {
+	r := k.load(attempt)
+	r.Built = time.Now()
+	if len(r.Files) > 0 && len(r.entriesWithData(k.scan(attempt, everyEntry))) == 0 {
 		k.save(attempt, r)
 	}
 }
