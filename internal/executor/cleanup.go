@@ -65,7 +65,8 @@ func (r *scriptRunner) watchFolder(b *unpacked, name string, isRevert bool) (end
 	case scripts.OnlyLooks(name) || name == signed.UndoScript:
 		s, _ := r.store.current() // Scripts run only after the state was loaded.
 		// Until check has passed, it may stop before the line that writes its log.
-		return keeper.Watch(b.Attempt, name, name == signed.CheckScript && s.Status.Phase == messages.Checking)
+		learns := name == signed.CheckScript && s.Status.Phase == messages.Checking
+		return keeper.Watch(b.Attempt, name, learns || (name == signed.ReadyScript && s.Status.BeforeApply))
 	case isRevert:
 		return keeper.WatchRevert(b.Attempt)
 	}

@@ -110,7 +110,7 @@ func TestWhatScriptsWriteIsNoData(t *testing.T) {
 	m := newMachine(t, "")
 	m.applies(m.key.Bundle(t, fleet, 1, files{
 		"apply": m.script("apply", startsDatabase, "mkdir -p logs lib/__pycache__"),
-		"check": m.script("check", "echo ok >>check.log; echo ok >logs/$$"),
+		"check": m.script("check", "echo ok >>check.log; echo $$ >logs/check"),
 		"facts": m.script("facts", "echo 1 >>facts.cache"),
 	}))
 	for range 2 {
@@ -166,6 +166,27 @@ func testDataIsKept(t *testing.T) {
 
 	m.wantSetAside(m.applies(m.bundle(3, "v3")),
 		files{"shop.db": "old", "shop.db-wal": "new", "volume": "new", "upload": "new"})
+}
+
+func TestDataIsKeptIfAServiceWritesItOnlyDuringScripts(t *testing.T) {
+	m := newMachine(t, "")
+	// Each script makes the service write. The first check also waits for it to create its database.
+	m.applies(m.key.Bundle(t, fleet, 1, files{
+		"apply": m.script("apply", "mkdir -p data uploads; test -e data/orders || printf old >data/orders"),
+		"check": m.script("check", "test ! -e data/version || printf later >data/orders; printf 16 >data/version"),
+		"facts": m.script("facts", "printf new >uploads/photo"),
+	}))
+	_, err := m.Check(t.Context())
+	check(t, err)
+	_, err = m.Facts(t.Context())
+	check(t, err)
+
+	bad := files{"apply": m.script("bad", "mkdir redis; false"), "undo": m.script("undo", "printf saved >redis/dump")}
+	m.wantSetAside(m.failsTo(1, m.key.Bundle(t, fleet, 2, bad)), files{"redis/dump": "saved"})
+	check(t, os.RemoveAll(filepath.Join(m.home.Dir, "set-aside")))
+
+	m.wantSetAside(m.applies(m.bundle(3, "v3")),
+		files{"data/orders": "later", "data/version": "16", "uploads/photo": "new"})
 }
 
 func TestOnlyChangedLargeFilesAreSetAside(t *testing.T) {

@@ -20,7 +20,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -174,8 +173,7 @@ func (k *Keeper) KeepLargeFile(attempt int64, name string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	top, _, _ := strings.Cut(name, string(filepath.Separator))
-	if k.load(attempt).knows(top, file{name: name, stamp: stamp}) {
+	if k.load(attempt).knows(topOf(name), file{name: name, stamp: stamp}) {
 		return nil
 	}
 

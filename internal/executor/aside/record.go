@@ -33,7 +33,7 @@ const pythonCache = "__pycache__"
 type record struct {
 	// Files has the sorted marks of each entry's files. A script may build 100,000 files, so a mark is only a hash.
 	Files map[string][]uint64 `json:"files"`
-	// Writes has the entries that each script has changed in its first run; see Keeper.Watch.
+	// Writes has the sorted names of the files that each script is known to write; see Keeper.Watch.
 	Writes map[string][]string `json:"writes"`
 	// Built is the last time at which the folder is known to have had no data. It is also the file's modification time,
 	// because packaging/linux/deb/postrm cannot read marks.
@@ -106,6 +106,12 @@ func (f file) changeMark() uint64 {
 	return markOf(f.name, f.stamp.Size, f.stamp.Modified, f.stamp.Changed)
 }
 
+// topOf returns the entry that has the file with this name.
+func topOf(name string) string {
+	top, _, _ := strings.Cut(name, string(filepath.Separator))
+	return top
+}
+
 func everyEntry(string) bool { return true }
 
 // scan returns those entries of an attempt's bundle folder that wanted accepts. It enters no link and no mount.
@@ -128,7 +134,7 @@ func (k *Keeper) scan(attempt int64, wanted func(name string) bool) map[string]e
 			return nil
 		}
 		name := path[len(folder)+1:]
-		top, _, _ := strings.Cut(name, string(filepath.Separator))
+		top := topOf(name)
 		e := found[top]
 		if name == top {
 			e.isFolder = d.IsDir()

@@ -41,22 +41,31 @@ func (k *Keeper) NoteUntouched(attempt int64) {
 }
 
 // Watch is for a script such as check, which may write a log each time. Call ended after the script.
-// The first run shows which entries the script writes, and so does any run with learns.
-// Later runs may change only those entries. If there are none, Watch does not look at the folder.
+//
+// A run with learns shows which files the script writes. It must be early in the attempt, before a service has users.
+// A first run without learns may only add files at the top. Later runs may change only the files of those runs.
+// If there are none, Watch does not look at the folder.
 func (k *Keeper) Watch(attempt int64, script string, learns bool) (ended func()) {
 	r := k.load(attempt)
 	writes, hasRun := r.Writes[script]
 	wanted := everyEntry
+	mayWrite := func(top string, f file) bool { return learns || (f.name == top && !r.has(top, f.nameMark())) }
 	if hasRun && !learns {
 		if len(writes) == 0 {
 			return func() {}
 		}
-		wanted = func(top string) bool { return slices.Contains(writes, top) }
+		wanted = func(top string) bool {
+			return slices.ContainsFunc(writes, func(name string) bool { return topOf(name) == top })
+		}
+		mayWrite = func(_ string, f file) bool {
+			_, found := slices.BinarySearch(writes, f.name)
+			return found
+		}
 	}
 
 	noteChanges := k.compare(attempt, r, wanted)
 	return func() {
-		written := noteChanges(func(string, file) bool { return true })
+		written := noteChanges(mayWrite)
 		r.Writes[script] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(writes, written))))
 		if !hasRun || len(written) > 0 {
 			k.save(attempt, r)
@@ -77,7 +86,7 @@ func (k *Keeper) WatchRevert(attempt int64) (ended func()) {
 }
 
 // compare scans the wanted entries before a script. noteChanges scans them again, and adds to r those that have changed
-// only in between, if mayWrite accepts each of their files. It returns their names.
+// only in between, if mayWrite accepts each changed file. It returns the names of those files.
 func (k *Keeper) compare(
 	attempt int64, r record, wanted func(top string) bool,
 ) (noteChanges func(mayWrite func(top string, f file) bool) []string) {
@@ -89,9 +98,13 @@ func (k *Keeper) compare(
 	return func(mayWrite func(string, file) bool) (written []string) {
 		for top, e := range k.scan(attempt, func(top string) bool { return wanted(top) && !isData[top] }) {
 			isForeign := func(f file) bool { return !mayWrite(top, f) }
-			if r.hasChanged(top, e) && !slices.ContainsFunc(e.files, isForeign) {
-				r.note(top, e)
-				written = append(written, top)
+			changed := slices.DeleteFunc(slices.Clone(e.files), func(f file) bool { return r.knows(top, f) })
+			if len(changed) == 0 || slices.ContainsFunc(changed, isForeign) {
+				continue
+			}
+			r.note(top, e)
+			for _, f := range changed {
+				written = append(written, f.name)
 			}
 		}
 		return written
