@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"pace-node/internal/executor/aside"
+	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
 )
@@ -191,6 +193,12 @@ func TestPurgeKeepsTheUsersFiles(t *testing.T) {
 
 func TestPurgeSetsAsideTheDataOfABundle(t *testing.T) {
 	h := newPurgeable(t)
+	dir := h.root + "/bundles"
+	keeper := aside.Keeper{Dir: dir, LargeFiles: largefiles.Open(largefiles.Config{Dir: dir})}
+	h.write("/bundles/1/bundle/.env", "built")
+	h.write("/bundles/2/bundle/data/db", "built")
+	keeper.NoteBuilt(1)
+	keeper.NoteBuilt(2)
 	h.write("/bundles/1/bundle/data/db", "mine")
 	h.write("/bundles/1/provisioned/secrets/db", "horse")
 
