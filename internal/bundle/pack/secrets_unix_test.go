@@ -19,7 +19,7 @@ func TestValuesOfSecretsAreFoundInAFolder(t *testing.T) {
 	secrets := redact.NewFingerprints()
 	for name, value := range map[string]string{
 		"db": "correct-horse\n", "lines": "\ufefffirst line\r\nsecond line\r\n", "pin": "1234\n", "eight": "abcdefgh",
-		"binary": string(large[len(large)-1000:]),
+		"binary": string(large[len(large)-1000:]), "signs": "it's/a\"p@ss=\n", "tiny": "a/b/c",
 	} {
 		secrets.Add(name, []byte(value))
 	}
@@ -34,6 +34,9 @@ func TestValuesOfSecretsAreFoundInAFolder(t *testing.T) {
 		"utf16":     "\xff\xfe" + strings.Join(strings.Split("1234\r\n", ""), "\x00") + "\x00",
 		"port":      "listen 1234", // A short value counts only as a whole file.
 		"image.bin": string(large),
+		"url":       "postgres://app:it%27s%2Fa%22p%40ss%3D@db/a%2Fb%2Fc",
+		"app.json":  `{"password": "it's/a\"p@ss="}`,
+		"app.env":   `PASSWORD='it'\''s/a"p@ss='`,
 	})
 	packed, err := pack.Folder(folder, pack.Filter{Exclude: []string{"excluded", "pace.yaml"}})
 	check(t, err)
@@ -41,6 +44,6 @@ func TestValuesOfSecretsAreFoundInAFolder(t *testing.T) {
 	check(t, err)
 	equal(t, found, map[string][]string{
 		"pace.yaml": {"db"}, "exact": {"db"}, "run.sh": {"db", "eight"}, "app.yaml": {"lines"}, "utf16": {"pin"},
-		"image.bin": {"binary"},
+		"image.bin": {"binary"}, "url": {"signs"}, "app.json": {"signs"}, "app.env": {"signs"},
 	})
 }

@@ -27,7 +27,7 @@ type Fingerprints struct {
 	Secrets []Fingerprint `json:"secrets"`
 }
 
-// Fingerprint recognizes one value.
+// Fingerprint recognizes one form of a value.
 type Fingerprint struct {
 	Name   string `json:"name"`
 	Size   int    `json:"size"`
@@ -38,9 +38,18 @@ type Fingerprint struct {
 // NewFingerprints returns an empty list with a random salt.
 func NewFingerprints() Fingerprints { return Fingerprints{Salt: rand.Text(), Secrets: []Fingerprint{}} }
 
-// Add adds the fingerprint of a value.
+// Add adds the fingerprint of a value. If quoting changes the value, as in a URL or in JSON, it adds those forms too.
 func (f *Fingerprints) Add(name string, value []byte) {
-	value = withoutSpace(value)
+	forms := []string{string(bytes.Trim(value, " \t\r\n"))}
+	if len(withoutSpace(value)) >= anchorSize {
+		forms = withQuoted(forms)
+	}
+	for _, form := range forms {
+		f.addForm(name, withoutSpace([]byte(form)))
+	}
+}
+
+func (f *Fingerprints) addForm(name string, value []byte) {
 	added := Fingerprint{Name: name, Size: len(value), Sum: saltedSum(f.Salt, value)}
 	if added.Size >= anchorSize {
 		added.Anchor = anchorOf(value[added.anchorOffset():], anchorFactor(f.Salt))
