@@ -5,6 +5,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -80,16 +81,27 @@ func checkSecretFiles(s *session.Session, l leaving) (explanation string, err er
 			". All other placed files stay.", nil
 	}
 
-	toDelete := "To delete them and restore any originals, run: " + l.with(deleteFiles, needsSudo)
+	advice := []string{"To delete them and restore any originals, run: " + l.with(deleteFiles, needsSudo), toKeep}
 	if slices.ContainsFunc(found, func(file messages.SecretFile) bool { return file.Edited }) {
-		toDelete = "An edited file is deleted without a copy, so first save what you need.\n" + toDelete
+		advice = slices.Insert(advice, 0, "An edited file is deleted without a copy, so first save what you need.")
 	}
-	reason := "these placed files hold a secret"
+	reason := "placed files hold a secret"
 	if l.choice == deleteFiles {
-		reason = "only an administrator can delete these placed files with a secret"
+		reason = "only an administrator can delete the placed files with a secret"
 	}
-	return "", ui.UsageError(toDelete+"\n"+toKeep, "nothing was changed, because %s: %s", reason,
-		local.NameSecretFiles(found))
+	if s.UI.JSON { // A script sees only the error.
+		return "", ui.UsageError(strings.Join(advice, "\n"), "nothing was changed, because %s: %s", reason,
+			local.NameSecretFiles(found))
+	}
+
+	// The hint of an error is printed as one line, and each command needs its own.
+	t := &ui.Text{Terminal: s.UI.Terminal}
+	t.Line("These placed files hold a secret: %s", local.NameSecretFiles(found))
+	for _, line := range advice {
+		t.Line("%s", s.Hint(line))
+	}
+	fmt.Fprint(s.UI.Stderr, t.String())
+	return "", ui.UsageError("Run one of the commands above.", "nothing was changed, because %s", reason)
 }
 
 // settleSecretFiles carries out the choice, once the machine has left. It says what has changed, and what stays.
