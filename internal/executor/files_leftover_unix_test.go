@@ -95,6 +95,18 @@ func TestFileThatStaysIsDriftUntilSomebodyDecides(t *testing.T) {
 	}
 }
 
+// No entry could end that drift, because a list cannot have both paths.
+func TestFileThatIsListedByAnotherPathIsNoDrift(t *testing.T) {
+	s := newServer(t)
+	s.create("/etc/a", "one", os.Geteuid(), 0o644)
+	check(t, os.Symlink("etc", s.root+"/alias"))
+	s.places("from: one, to: /alias/a")
+	if status := s.places("from: one, to: /etc/a"); status.Drift != "" {
+		t.Errorf("got %+v", status)
+	}
+	s.hasDrift("")
+}
+
 func TestFirstOverwrittenEditIsNeverPruned(t *testing.T) {
 	s := newServerWithSmallLimits(t)
 	const entry = "from: one, to: /etc/a"

@@ -14,14 +14,19 @@ const leftoverAdvice = `to delete it, list it with "absent: true"; to keep it, p
 // Leftovers returns the paths of the files that have stayed without an entry. They are sorted, and may be gone by now.
 func (p *Placer) Leftovers() []string { return slices.Sorted(maps.Keys(p.ledger.Leftovers)) }
 
-// findLeftovers is Leftovers, but first forgets those that somebody has deleted.
-func (w *work) findLeftovers() []string {
-	maps.DeleteFunc(w.ledger.Leftovers, func(path, _ string) bool {
+// findLeftovers is Leftovers, but forgets those that somebody has deleted. Call it after decidePlace.
+// It leaves out a file that is listed by another path, as /lib/shop.service is by /usr/lib/shop.service.
+func (w *work) findLeftovers() (paths []string) {
+	for _, path := range w.Leftovers() {
 		found, err := w.Tree.Look(w.ctx, path, ledger.Seen{}, 0)
 		isRootsFolder := found.Kind == ledger.Other && !found.Shared // A user could be hiding her file.
-		return err == nil && (found.Kind == ledger.Nothing || isRootsFolder)
-	})
-	return w.Leftovers()
+		if err == nil && (found.Kind == ledger.Nothing || isRootsFolder) {
+			delete(w.ledger.Leftovers, path)
+		} else if listed := w.routes.listedAs(found.Route); listed == "" || listed == path {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }
 
 // reportLeftovers adds the leftovers to the outcome and the output.
