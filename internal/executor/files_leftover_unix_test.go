@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"pace-node/internal/format/terms"
 )
 
 // ageOriginals makes all originals too old to come back.
@@ -60,7 +62,7 @@ func TestEditedFileGoesWithItsEntry(t *testing.T) {
 }
 
 func TestFileThatStaysIsDriftUntilSomebodyDecides(t *testing.T) {
-	const entry = "from: one, to: /etc/a"
+	const entry, stays = "from: one, to: /etc/a", terms.UnlistedDrift + "/etc/a"
 	for name, test := range map[string]struct {
 		decide      func(*server)
 		want, drift string
@@ -69,24 +71,24 @@ func TestFileThatStaysIsDriftUntilSomebodyDecides(t *testing.T) {
 		"absent":  {func(s *server) { s.places("absent: true, to: /etc/a"); s.places() }, "", ""},
 		"deleted": {func(s *server) { check(s.t, os.Remove(s.root+"/etc/a")) }, "", ""},
 
-		"listed again": {func(s *server) { s.places("from: two, to: /etc/a"); s.places() }, "one", "/etc/a"},
-		"no list":      {func(s *server) { s.serial++; s.applies(s.bundle(s.serial, "script")) }, "one", "/etc/a"},
+		"listed again": {func(s *server) { s.places("from: two, to: /etc/a"); s.places() }, "one", stays},
+		"no list":      {func(s *server) { s.serial++; s.applies(s.bundle(s.serial, "script")) }, "one", stays},
 		"failed pushes": {func(s *server) {
 			good := s.serial
 			s.reverts(good, "absent: true, to: /etc/a")
 			s.reverts(good, entry+", keep: true")
 			s.reverts(good)
-		}, "one", "/etc/a"},
+		}, "one", stays},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newServer(t)
 			s.create("/etc/a", "original", os.Geteuid(), 0o644)
 			s.places(entry)
 			s.ageOriginals()
-			if status := s.places(); status.Drift != "/etc/a" {
+			if status := s.places(); status.Drift != stays {
 				t.Fatalf("got %+v", status)
 			}
-			s.hasDrift("/etc/a")
+			s.hasDrift(stays)
 
 			test.decide(s)
 			s.has("/etc/a", test.want)

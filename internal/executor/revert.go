@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/format/clip"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 )
 
 // beginRevert records a failure, and returns the next phase. That is Reverting, or Failed if there is nothing to
@@ -74,7 +75,7 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 	mustRetry := pending != "" && !a.runner.isCommandScript(pending)
 	if !mustRetry {
 		filesErr = a.revertFiles(s, openFiles, hasPrevious)
-		isObstructed := status.Drift != ""
+		isObstructed := terms.IsRepairableDrift(status.Drift)
 		if filesErr != nil || isObstructed {
 			mustRetry = hasUndo || (hasPrevious && s.LastGood.has(signed.BeforeFilesScript))
 		}

@@ -37,7 +37,15 @@ func (w *work) reportLeftovers() {
 	}
 }
 
+// Drift is how a machine differs from its target.
+type Drift struct {
+	Paths        []string
+	IsRepairable bool // not all of the paths are leftovers, so another attempt may change one
+}
+
 // Drift returns the paths that hold a file which should have gone. They are sorted.
-func (o Outcome) Drift() []string { return sortedOnce(slices.Concat(o.Obstructed, o.Leftovers)) }
+func (o Outcome) Drift() Drift {
+	return Drift{Paths: sortedOnce(slices.Concat(o.Obstructed, o.Leftovers)), IsRepairable: len(o.Obstructed) > 0}
+}
 
 func sortedOnce(paths []string) []string { return slices.Compact(slices.Sorted(slices.Values(paths))) }

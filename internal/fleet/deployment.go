@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"pace-node/internal/format/terms"
 )
 
 // This file records each machine's part in the rollout.
@@ -178,8 +180,8 @@ type LatestAttempt struct {
 
 func (d *Deployment) succeeded() bool { return d.State == AttemptApplied && d.Unhealthy == "" }
 
-// Repairable reports whether the machine's check script fails, or its files have drifted.
-func (d *Deployment) Repairable() bool { return d.Unhealthy != "" || d.Drift != "" }
+// Repairable reports whether the machine's check script fails, or it has drift that an attempt may end.
+func (d *Deployment) Repairable() bool { return d.Unhealthy != "" || terms.IsRepairableDrift(d.Drift) }
 
 // Clean reports whether apply has succeeded, and has not run since.
 func (d *Deployment) Clean() bool { return d.SucceededIn != "" }

@@ -138,6 +138,31 @@ func TestDriftIsAWarningThatStopsNothing(t *testing.T) {
 	})
 }
 
+func TestFileWithoutAnEntryIsNotRepaired(t *testing.T) {
+	run(t, 3, 0, func(s *site) {
+		h := s.hosts[2]
+		s.Must(os.MkdirAll(filepath.Dir(disk.Tree{Root: h.root}.Locate(motd)), 0o755))
+		h.edit(motd, "Hello\n")
+		s.policy.Repair = true
+		s.rollOut(shop("v1"))
+		v2 := shop("v2")
+		v2.list = v2.list[1:]
+		s.rollOut(v2)
+
+		s.wait(repairTime)
+		s.wantRuns("v2", 3)
+		for _, voter := range s.hosts {
+			status := s.wantExit(s.startCommand(voter, cli.Env{}, "status"), 0)
+			s.wantNoSuggestion(status, "apply")
+			s.Contains(s.wantExit(s.pacectl(s.suggested(status, "machines")...), 0), h.Name)
+		}
+		s.wantNoSuggestion(s.wantExit(s.pacectl("show", h.Name), 0), "apply")
+
+		h.edit(shopConf, "edited")
+		s.until(repairTime, func() bool { return h.read(shopConf) == "v2" })
+	})
+}
+
 func TestFileThatChangesAllDayCostsFewCommits(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		h := s.hosts[0]
