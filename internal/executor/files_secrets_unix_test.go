@@ -26,7 +26,7 @@ func (s *server) moveTo(other string) {
 }
 
 func TestSecretOfAnEarlierFleetNeverComesBack(t *testing.T) {
-	const secret = "from: secret.tmpl, to: /etc/a"
+	const secret, edited = "from: secret.tmpl, to: /etc/a", "# an edit\nP=swordfish # another"
 	for name, test := range map[string]struct {
 		before func(*server)
 		entry  string
@@ -39,6 +39,13 @@ func TestSecretOfAnEarlierFleetNeverComesBack(t *testing.T) {
 		"a fleet between": {
 			func(s *server) { s.moveTo("between"); s.places("from: one, to: /etc/b") }, secret, "",
 		},
+		"it was edited": {func(s *server) { s.overwrite("/etc/a", edited) }, secret, ""},
+		"it was kept and edited": {func(s *server) {
+			s.places(secret + ", keep: true")
+			s.places()
+			s.places()
+			s.overwrite("/etc/a", edited)
+		}, secret, ""},
 		"control": {func(s *server) { s.overwrite("/etc/a", "made by hand") }, secret, "made by hand"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -55,17 +62,35 @@ func TestSecretOfAnEarlierFleetNeverComesBack(t *testing.T) {
 					s.places()
 				}
 				s.has("/etc/a", test.want)
+				if strings.Contains(name, "edited") {
+					s.hasSaved(edited)
+				}
 				if mode := readHolding(s.home.Dir + "/placed-files.json").mode; mode != 0o600 {
 					t.Errorf("the digests are in a file with the mode %v", mode)
 				}
 
 				s.moveTo("last")
-				if contentsBelow(s.home.Dir)["swordfish"] {
+				if all := contentsBelow(s.home.Dir); all["swordfish"] || all[edited] {
 					t.Error("a copy of the secret outlasts the fleet")
 				}
 			}
 		})
 	}
+}
+
+// Nothing shows whether such a file has the encoded secret, or is somebody's own work.
+func TestFileThatMayHaveAnEarlierSecretKeepsItsCopy(t *testing.T) {
+	s := newServer(t)
+	s.folder["encoded.tmpl"] = `{{ secret "password" | printf "%x" }}`
+	s.places("from: encoded.tmpl, to: /etc/a")
+	s.overwrite("/etc/a", "edited")
+	s.moveTo("next")
+	s.places("from: one, to: /etc/a")
+	s.places()
+	s.has("/etc/a", "")
+
+	s.moveTo("last")
+	s.hasSaved("edited")
 }
 
 func TestRevertWritesNoRemovedSecretBack(t *testing.T) {

@@ -35,7 +35,7 @@ func warningsOf(step ledger.Step) (warnings []string) {
 		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
 	}
 	if step.KeepsOriginal && step.Record.Original.IsFormerSecret {
-		warnings = append(warnings, "its original has a secret of an earlier fleet, so it does not come back")
+		warnings = append(warnings, "its original may have a secret of an earlier fleet, so it does not come back")
 	}
 	if step.BarsCommand && step.Changes() {
 		warnings = append(warnings, "its former command does not run, because that may give access to its secret")

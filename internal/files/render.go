@@ -93,6 +93,11 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 				if want.Version, want.Source, err = keepRendered(dir, rendered); err != nil {
 					return Target{}, err
 				}
+				for _, name := range want.Secrets {
+					if value, has := secrets(name); has {
+						want.Traces = append(want.Traces, ledger.TraceOf(want.Path, rendered.Content, value))
+					}
+				}
 			}
 		}
 		target.Wants = append(target.Wants, want)

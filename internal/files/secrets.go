@@ -1,6 +1,6 @@
 package files
 
-// This file keeps a revert from writing a secret back that the machine has had to delete.
+// This file keeps a secret from coming back that the machine has had to delete.
 // The results of the templates go with the secret, and a revert leaves out a file whose result is gone.
 
 import (
@@ -78,4 +78,21 @@ func (w *work) rewrite(c change) (ledger.Seen, error) {
 		return ledger.Seen{}, err
 	}
 	return w.Tree.WriteSecret(w.ctx, c.want.Path, &content, c.Content, c.Access)
+}
+
+// maxSearched is the size of the largest file that is searched for the trace of a secret, in bytes.
+const maxSearched = 1 << 20
+
+// searchFormerSecret says whether a path has an edited file that still holds an earlier fleet's secret.
+func (w *work) searchFormerSecret(path string, found disk.PathState) ledger.Finding {
+	traces := w.ledger.FormerTraces[path]
+	if len(traces) == 0 || found.Kind != ledger.File || slices.Contains(w.ledger.FormerSecrets, found.SHA256) {
+		return ledger.HasNoSecret
+	}
+
+	var content bytes.Buffer
+	if found.Size > maxSearched || w.Tree.Read(w.ctx, path, found.Content, &content) != nil {
+		return ledger.MayHaveSecret
+	}
+	return ledger.Search(traces, path, content.Bytes())
 }

@@ -1,19 +1,27 @@
 package ledger
 
 // This file keeps a secret of one fleet from coming back in another. The first fleet's file stays on the machine, so it
-// becomes an original when the next fleet lists its path.
+// becomes an original when the next fleet lists its path. Its digest identifies it, or after an edit a Trace.
 //
 // Whoever has the digest of a file can test guesses of its password. So these digests must stay in the ledger.
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // ForFleet returns the ledger with which the machine starts in another fleet.
 func (l Ledger) ForFleet(fleet string) Ledger {
 	former := slices.Concat(l.FormerSecrets, l.KeptSecrets)
-	for _, r := range l.Records {
-		former = r.addSecretsTo(former)
+	traces := maps.Clone(l.FormerTraces)
+	for path, kept := range l.KeptTraces {
+		traces = traces.with(path, kept)
 	}
-	return Ledger{Fleet: fleet, Records: map[string]Record{}, FormerSecrets: former}
+	for path, r := range l.Records {
+		former = r.addSecretsTo(former)
+		traces = traces.with(path, r.traces())
+	}
+	return Ledger{Fleet: fleet, Records: map[string]Record{}, FormerSecrets: former, FormerTraces: traces}
 }
 
 // addSecretsTo returns digests with those of the files with a secret that the path may hold.

@@ -33,6 +33,10 @@ func (l *Ledger) Note(path string, step Step) {
 		l.Grants[path] = *step.Grant
 	}
 
+	if step.Changes() {
+		delete(l.FormerTraces, path)
+	}
+
 	if step.WhyLeftover != "" {
 		l.Leftovers[path] = step.WhyLeftover
 	} else if step.Changes() || step.Record.isPlaced() {
