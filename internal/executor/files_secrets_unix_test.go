@@ -21,6 +21,7 @@ import (
 // moveTo makes the machine a member of another fleet, whose secret "password" has its name as the value.
 func (s *server) moveTo(other string) {
 	check(s.t, secrets.DeleteAll(s.home))
+	s.alsoTrustsIn(other)
 	s.request = executor.Request{Fleet: other, Machine: birch.Machine}
 	s.request.Secrets.Signed = []string{signSecret(s.t, s.key, other, "password", 1, other)}
 }
