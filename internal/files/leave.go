@@ -25,6 +25,7 @@ func ForLeave(dir, root string) Machine {
 
 // readLedger returns the saved ledger, whichever fleet it is from. Without a file, the ledger is empty.
 func (m Machine) readLedger() (saved ledger.Ledger, err error) {
+	saved.Records = map[string]ledger.Record{}
 	err = durable.ReadJSON(filepath.Join(m.Dir, ledgerFile), ledgerFormat, &saved)
 	return saved, err
 }
@@ -35,6 +36,7 @@ func (m Machine) SecretFiles(ctx context.Context) ([]messages.SecretFile, error)
 	if err != nil {
 		return nil, err
 	}
+	m.recallSecretFiles(ctx, saved)
 
 	found := []messages.SecretFile{}
 	for _, path := range slices.Sorted(maps.Keys(saved.Records)) {
@@ -43,6 +45,29 @@ func (m Machine) SecretFiles(ctx context.Context) ([]messages.SecretFile, error)
 		}
 	}
 	return found, ctx.Err()
+}
+
+// recallSecretFiles gives l a record for each file that has stayed without one, and still holds its secret.
+// Its entry had "keep", or was from an earlier fleet. Such a record has no original.
+func (m Machine) recallSecretFiles(ctx context.Context, l ledger.Ledger) {
+	all := l.ForFleet("")
+	for path, traces := range all.FormerTraces {
+		if record, has := l.Records[path]; has && record.State != ledger.TakenBack {
+			continue
+		}
+		now, err := m.Tree.Look(ctx, path, ledger.Seen{}, usualLimits.Original)
+		if err != nil || now.Kind != ledger.File {
+			continue
+		}
+
+		placement := ledger.Placement{Terms: ledger.Terms{Secret: true}} // Without content, the file counts as edited.
+		if slices.Contains(all.FormerSecrets, now.SHA256) {
+			placement.Content = now.Content
+		} else if m.search(ctx, path, now.Content, traces) != ledger.HasSecret {
+			continue
+		}
+		l.Records[path] = ledger.Record{State: ledger.Dropped, Tried: []ledger.Placement{placement}}
+	}
 }
 
 // holdsSecret counts an edited or unreadable file too, because the secret is probably still in it.
@@ -84,6 +109,7 @@ func (m Machine) TakeBackSecretFiles(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	m.recallSecretFiles(ctx, p.ledger)
 
 	w := p.newWork(ctx, Target{}, ledger.Origin{}, ledger.Forward, out)
 	var wants []ledger.Want

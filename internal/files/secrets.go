@@ -5,6 +5,7 @@ package files
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -89,9 +90,13 @@ func (w *work) searchFormerSecret(path string, found disk.PathState) ledger.Find
 	if len(traces) == 0 || found.Kind != ledger.File || slices.Contains(w.ledger.FormerSecrets, found.SHA256) {
 		return ledger.HasNoSecret
 	}
+	return w.search(w.ctx, path, found.Content, traces)
+}
 
+// search looks for traces in the file at path, which must hold found.
+func (m Machine) search(ctx context.Context, path string, found ledger.Content, traces []ledger.Trace) ledger.Finding {
 	var content bytes.Buffer
-	if found.Size > maxSearched || w.Tree.Read(w.ctx, path, found.Content, &content) != nil {
+	if found.Size > maxSearched || m.Tree.Read(ctx, path, found, &content) != nil {
 		return ledger.MayHaveSecret
 	}
 	return ledger.Search(traces, path, content.Bytes())
