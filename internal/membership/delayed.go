@@ -1,11 +1,12 @@
 package membership
 
 // A move that cannot be saved is retried, which can take hours on a full disk. The other voters may be lost by then, or
-// may have returned. So this file asks them again, just before a demotion or a recovery.
+// may have returned. So this file asks them again, just before a demotion, a departure or a recovery.
 
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -23,6 +24,14 @@ func (m *Manager) isStillRight(ctx context.Context, reason formation.Trigger, fr
 			m.Env.Limited.Warn("demotion", "This demoted voter keeps its secrets until another voter has a leader")
 			return false
 		}
+	case formation.Left, formation.Disowned:
+		// So does a voter that leaves. An operator who still waits for the move has just been warned of a last copy.
+		// If the fleet has dropped this voter, the replica reports that again once there is a leader.
+		if from.Mode == formation.Voter && m.requests.Load() == 0 && from.mayHaveLastCopy(ctx) {
+			m.Env.Limited.Warn("departure", "This voter stays, and keeps its secrets, because no other voter has a "+
+				"leader. To leave anyway, run: sudo pacectl leave --force")
+			return false
+		}
 	case formation.Recovered:
 		if why := m.whyCancelRecovery(ctx, from); why != "" {
 			m.Env.Log.Warn("Cancelled the recovery, because " + why)
@@ -30,6 +39,23 @@ func (m *Manager) isStillRight(ctx context.Context, reason formation.Trigger, fr
 		}
 	}
 	return true
+}
+
+// mayHaveLastCopy reports whether there are other voters, and none of them has a leader now.
+// Unlike AskVoters, it also works on a machine that is no longer a member.
+func (status *Status) mayHaveLastCopy(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
+	defer cancel()
+
+	var hasLeader atomic.Bool
+	voters := status.OtherVoters()
+	async.Parallel(voters, maxRoster, func(_ int, voter fleet.Member) {
+		if status.Replica.hasLeader(ctx, voter) {
+			hasLeader.Store(true)
+			cancel()
+		}
+	})
+	return len(voters) > 0 && !hasLeader.Load()
 }
 
 // whyCancelRecovery says why this machine must no longer recover its fleet, or returns "".

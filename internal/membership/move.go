@@ -330,6 +330,9 @@ func (m *Manager) logMove(move Move, from *Status) {
 // Request makes the move that an operator has asked for, and waits until it is done.
 // from is the Status against which the caller validated the request.
 func (m *Manager) Request(ctx context.Context, from *Status, event formation.Event) (*Status, error) {
+	m.requests.Add(1)
+	defer m.requests.Add(-1)
+
 	event.Kind = formation.EvTrigger
 	m.finder.Trigger(from.Replica, event)
 

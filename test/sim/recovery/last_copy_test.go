@@ -139,3 +139,43 @@ func TestRecoveryCancelsADelayedDeparture(t *testing.T) {
 		})
 	}
 }
+
+// failToLeave returns a voter that has failed to leave. Its disk has room again, but only since the others are lost.
+func failToLeave(s *sim.Sim, force bool) (a, b, c *sim.Machine) {
+	_, a, b, c = newVoters(s)
+	c.BreakDisk(sim.DiskFull)
+	if force {
+		s.Refused(c.ForceLeave())
+	} else {
+		s.Refused(c.Leave())
+	}
+	stopAllBut(s, c)
+	c.FixDisk()
+	s.During(2*time.Minute, c.Is(formation.Voter), holdsSecrets(c))
+	return a, b, c
+}
+
+func TestVoterThatFailedToLeaveKeepsTheLastCopyOfTheSecrets(t *testing.T) {
+	for name, force := range map[string]bool{"leave": false, "leave --force": true} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			_, _, c := failToLeave(s, force)
+			s.Must(c.Recover())
+			s.During(2*time.Minute, c.Leads)
+			s.Equal(len(secretsOf(c)), 1)
+		})
+	}
+}
+
+func TestVoterThatFailedToLeaveCanStillLeave(t *testing.T) {
+	sim.Sub(t, "the leader is back", func(s *sim.Sim) {
+		a, b, c := failToLeave(s, false)
+		a.Start()
+		b.Start()
+		s.Within(2*time.Minute, sim.Not(c.Is(formation.Voter)), sim.Not(holdsSecrets(c)))
+	})
+	sim.Sub(t, "the operator insists", func(s *sim.Sim) {
+		_, _, c := failToLeave(s, true)
+		s.Must(c.ForceLeave())
+		s.Soon(c.Is(formation.Solitary), sim.Not(holdsSecrets(c)))
+	})
+}
