@@ -5,6 +5,7 @@ package signers
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -73,7 +74,7 @@ func (s *Service) bindKeys(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, bindTimeout)
 	defer cancel()
 	if err := s.cfg.Executor.BindKeys(ctx, fleetID); err != nil {
-		return err
+		return fmt.Errorf("%w. To go on without that key, run: sudo pacectl trust --remove %s", err, unbound[0])
 	}
 	s.bind.bound, _ = s.cfg.Home.UnboundKeys()
 	return nil
