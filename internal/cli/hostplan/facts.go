@@ -46,6 +46,8 @@ type Node struct {
 	Trusted    []string `json:"trusted"`     // the fingerprints of the signing keys that count in its fleet
 	Removed    []string `json:"removed"`     // the fingerprints of the signing keys that it has removed
 	SignerList bool     `json:"signer_list"` // it follows its fleet's signer list
+	// HasOtherKeys says that it trusts keys that count only in other fleets, as after a reset.
+	HasOtherKeys bool `json:"has_other_keys"`
 	// Labels are those that its scripts see. It is nil if the host does not say.
 	Labels map[string]string `json:"labels"`
 

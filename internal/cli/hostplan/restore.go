@@ -20,7 +20,8 @@ func DecideRestore(host Host, fleetID, key string, hasBackup bool) (Action, erro
 
 // RestoreWarnings returns what the operator should know before a backup is restored on a host, in sentences.
 func RestoreWarnings(host Host, action Action) []string {
-	mayHaveFiles := len(host.Node.Trusted) > 0 // A reset keeps the trusted keys, and no push runs without one.
+	// A reset keeps the trusted keys, and no push runs without one.
+	mayHaveFiles := len(host.Node.Trusted) > 0 || host.Node.HasOtherKeys
 	if action == Keep || !mayHaveFiles {
 		return nil
 	}

@@ -52,6 +52,8 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	if err := errors.Join(keysErr, followingErr); err != nil {
 		return err
 	}
+	all, _ := home.Keys() // KeysFor has just read the file.
+	node.HasOtherKeys = len(all) > len(keys)
 	for _, key := range keys {
 		node.Trusted = append(node.Trusted, key.Fingerprint())
 	}
