@@ -23,6 +23,8 @@ const (
 	lossRetry = 5 * time.Second
 	// witnessesPerCommand keeps a command within fleet.MaxCommand.
 	witnessesPerCommand = 256
+	// maxAbsent limits Loss.Absent, because the return of each such member costs a write.
+	maxAbsent = 64
 )
 
 // PausedByLoss reports whether the fleet has lost changes, and no operator has resumed the rollout since.
@@ -57,6 +59,47 @@ func (status *Status) uncheckedStart() uint64 {
 	}
 	r.allFollowed.Store(true)
 	return 0
+}
+
+// absentMembers returns the new value of Loss.Absent. While too many members are absent, it adds none to saved.
+func (r *Replica) absentMembers(saved map[string]uint64) map[string]uint64 {
+	if r.Raft == nil || r.Raft.AloneSince() == 0 || r.allFollowed.Load() {
+		return nil
+	}
+
+	start := r.Raft.AloneSince()
+	absent := map[string]uint64{}
+	var added []string
+	for member := range r.View().ReadMembers() {
+		if _, hasAsked := r.fed.Load(member.ID); hasAsked || member.Awaited || member.ID == r.manager.Env.ID {
+			continue
+		}
+		if since, isSaved := saved[member.ID]; isSaved {
+			absent[member.ID] = since
+		} else {
+			added = append(added, member.ID)
+		}
+	}
+
+	// Without a commit, the next start has the same revision as this one.
+	if r.View().Revision() > start && len(absent)+len(added) <= maxAbsent {
+		for _, id := range added {
+			absent[id] = start
+		}
+	}
+	if len(absent) == 0 {
+		return nil // An empty map would count as a change of the record.
+	}
+	return absent
+}
+
+// noteReturn takes a member out of Loss.Absent. Call it before the member gets any commit, or the next start could
+// take those commits for lost ones.
+func (r *Replica) noteReturn(id string) {
+	if _, hasAsked := r.fed.LoadOrStore(id, false); hasAsked || r.Raft.AloneSince() == 0 {
+		return
+	}
+	r.manager.saveOrWarn(func(rec *statedir.Record, _ *Status) { delete(rec.Loss.Absent, id) })
 }
 
 // currentLoss returns the saved pause and its witnesses, updated from the fleet's state.

@@ -45,6 +45,9 @@ type Loss struct {
 	// Since is the revision at the only voter's earliest start after which not all members have followed it.
 	// The disk may have returned to a snapshot at that start. It is 0 if there is no such start.
 	Since uint64 `json:"since,omitempty"`
+	// Absent has the members that have not followed the only voter since one of its starts, by id. The value is the
+	// revision at that start. A member with a higher revision proves a loss, however often the voter has restarted.
+	Absent map[string]uint64 `json:"absent,omitempty"`
 
 	// These two come from the fleet's audit log, which drops its old entries.
 	Paused    bool     `json:"paused,omitempty"`    // the rollout is paused because of the loss
@@ -81,6 +84,7 @@ func (s Succession) clone() Succession {
 		s.FormerVoter = new(*s.FormerVoter)
 	}
 	s.FormerLabels.Labels = maps.Clone(s.FormerLabels.Labels)
+	s.Loss.Absent = maps.Clone(s.Loss.Absent)
 	s.Loss.Witnesses = slices.Clone(s.Loss.Witnesses)
 	s.Signers = slices.Clone(s.Signers)
 	s.FormerAddresses = slices.Clone(s.FormerAddresses)

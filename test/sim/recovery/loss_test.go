@@ -74,6 +74,25 @@ func TestRemovedMachineGetsNoNewSecretAfterASnapshot(t *testing.T) {
 	})
 }
 
+// The voter's revision no longer shows the loss, and neither does the revision at its latest start.
+func TestLateWitnessPausesAfterManyChangesAndARestart(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x, removed, witness := loseRemoval(s)
+		voter := x.voter
+		x.setSecret(voter, "new")
+		for range 3 {
+			overtake(s, voter)
+			voter.Crash()
+			s.Soon(voter.Start().Leads)
+		}
+
+		witness.Start()
+		s.Within(time.Minute, isPaused(voter))
+		s.Soon(removed.Start().Follows(voter))
+		wantSent(s, voter, removed, "old")
+	})
+}
+
 func TestPauseAfterALossOutlastsAnElection(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x, removed, witness := loseRemoval(s)
@@ -154,6 +173,15 @@ func TestHonestOnlyVoterNeverPauses(t *testing.T) {
 		overtake(s, a)
 		late.Stop()
 		a.Crash()
+		staysResumed(a.Start())
+
+		// The power fails just after an absent member has returned, and has got the commits that it had missed.
+		a.Restart()
+		s.Soon(a.Leads)
+		overtake(s, a)
+		s.Within(searchTime, late.Start().Follows(a))
+		a.Crash()
+		late.Stop()
 		staysResumed(a.Start())
 
 		c := a.MakeVoter(x.addLearner(a))
