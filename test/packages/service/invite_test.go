@@ -54,7 +54,7 @@ func TestInviteAtInstall(t *testing.T) {
 	// A member trusts no key from there. The options file and a proxy's password follow the same rule.
 	inOptions := strings.Replace(invite, "PACE_JOIN=", "join: ", 1)
 	h.Run(forgetKey, "cp "+options+" /root/options", "echo '"+inOptions+"' >>"+options)
-	h.Run("echo PACE_PROXY=http://bob:horse@127.0.0.1:9 >>"+settings)
+	h.Run("echo PACE_PROXY=http://bob:horse@127.0.0.1:9 >>" + settings)
 	h.Run("echo 'proxy: http://eve:horse@127.0.0.1:9' >>"+options, "systemctl restart pace-node")
 	h.Try(exposed).Prints()
 	h.Run("test ! -e "+trusted, "grep bob /var/lib/pace-node/proxy-password", "grep bob@127.0.0.1:9 "+settings)
