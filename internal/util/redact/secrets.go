@@ -50,9 +50,16 @@ func NewMasker(to io.Writer, values [][]byte) *Masker {
 	return m
 }
 
-// TooShort reports whether a script can print value without being masked. Scripts usually drop the white space around
-// a value, as $(cat FILE) does with a newline, so that does not count.
-func TooShort(value []byte) bool { return len(bytes.TrimSpace(value)) < minMasked }
+// TooShort reports whether a script can print all of value without being masked. Scripts may read it line by line, and
+// usually drop the white space around it, as $(cat FILE) does with a newline.
+func TooShort(value []byte) bool {
+	for line := range bytes.Lines(value) {
+		if len(bytes.TrimSpace(line)) >= minMasked {
+			return false
+		}
+	}
+	return true
+}
 
 // printedForms returns the texts to mask for a value. Each has at least minMasked bytes.
 func printedForms(value string) []string {
