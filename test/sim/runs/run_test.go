@@ -192,7 +192,7 @@ func TestEachMachineHasAResult_Race(t *testing.T) {
 
 		s.ends(s.job(), "succeeded, succeeded, failed, not run, not run, not run")
 		s.started("m00 m01 m02")
-		log := sim.Ask(s.entry, api.GetAudit, api.None{}).Entries
+		log := sim.Ask(s.entry, api.GetFullAudit, api.None{}).Entries
 		s.Contains(log[len(log)-1].What, "uname -r")
 		s.Equal(log[len(log)-1].Signer, s.key.Public.Fingerprint())
 	})
