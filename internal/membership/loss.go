@@ -61,13 +61,22 @@ func (status *Status) uncheckedStart() uint64 {
 	return 0
 }
 
-// absentMembers returns the new value of Loss.Absent. While too many members are absent, it adds none to saved.
-func (r *Replica) absentMembers(saved map[string]uint64) map[string]uint64 {
+// savedAbsent returns loss.Absent, unless the voter has had a run that did not update it, as after a downgrade.
+// Those members may have followed that run.
+func (r *Replica) savedAbsent(loss statedir.Loss) map[string]uint64 {
+	if loss.AbsentTerm+1 < r.firstTerm {
+		return nil
+	}
+	return loss.Absent
+}
+
+// absentMembers returns the new value of Loss.Absent. While too many members are absent, it adds none.
+func (r *Replica) absentMembers(loss statedir.Loss) map[string]uint64 {
 	if r.Raft == nil || r.Raft.AloneSince() == 0 || r.allFollowed.Load() {
 		return nil
 	}
 
-	start := r.Raft.AloneSince()
+	start, saved := r.Raft.AloneSince(), r.savedAbsent(loss)
 	absent := map[string]uint64{}
 	var added []string
 	for member := range r.View().ReadMembers() {

@@ -48,6 +48,8 @@ type Loss struct {
 	// Absent has the members that have not followed the only voter since one of its starts, by id. The value is the
 	// revision at that start. A member with a higher revision proves a loss, however often the voter has restarted.
 	Absent map[string]uint64 `json:"absent,omitempty"`
+	// AbsentTerm is raft's term when Absent was last known to be right. Each start of an only voter begins a new term.
+	AbsentTerm uint64 `json:"absent_term,omitempty"`
 
 	// These two come from the fleet's audit log, which drops its old entries.
 	Paused    bool     `json:"paused,omitempty"`    // the rollout is paused because of the loss

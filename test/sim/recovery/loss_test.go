@@ -3,11 +3,13 @@ package recovery
 // An only voter that has lost changes pauses the rollout.
 
 import (
+	"os"
 	"testing"
 	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/machine/statedir"
 	"pace-node/test/sim"
 )
 
@@ -197,5 +199,34 @@ func TestHonestOnlyVoterNeverPauses(t *testing.T) {
 		s.Must(a.Confirm(x.ops))
 		s.Must(a.Resume())
 		staysResumed(a)
+	})
+}
+
+// absentLearner returns an only voter that has saved that its learner is absent.
+func absentLearner(s *sim.Sim) (voter, late *sim.Machine) {
+	voter, late = s.Pair()
+	s.Soon(late.Follows(voter))
+	late.Stop()
+	voter.Restart()
+	s.Soon(voter.Leads)
+	overtake(s, voter)
+	s.Soon(func() bool { return len(voter.API().Manager.Status().Loss.Absent) == 1 })
+	return voter, late
+}
+
+func TestHonestOnlyVoterDoesNotPauseAfterADowngrade(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, late := absentLearner(s)
+		record, err := os.ReadFile(voter.Path(statedir.RecordFile))
+		s.Must(err)
+		voter.Restart()
+		s.Soon(voter.Leads)
+		s.Within(searchTime, late.Start().Follows(voter))
+		voter.Stop()
+		s.Must(os.WriteFile(voter.Path(statedir.RecordFile), record, 0o600)) // An earlier build does not update it.
+
+		s.Soon(voter.Start().Leads)
+		s.Within(searchTime, late.Follows(voter))
+		s.During(30*time.Second, sim.Not(isPaused(voter)))
 	})
 }
