@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/util/slicesx"
@@ -102,13 +103,20 @@ func (r *Replica) absentMembers(loss statedir.Loss) map[string]uint64 {
 	return absent
 }
 
-// noteReturn takes a member out of Loss.Absent. Call it before the member gets any commit, or the next start could
-// take those commits for lost ones.
-func (r *Replica) noteReturn(id string) {
-	if _, hasAsked := r.fed.LoadOrStore(id, false); hasAsked || r.Raft.AloneSince() == 0 {
-		return
+// noteReturn takes a member out of Loss.Absent. The member must get no commit until that has worked, or the next start
+// could take those commits for lost ones.
+func (r *Replica) noteReturn(id string) error {
+	isListed := func() bool { return r.savedAbsent(r.manager.Status().Loss)[id] > 0 }
+
+	// At the first request, keepRecord may be about to list the member, so wait for the record in any case.
+	if _, hasAsked := r.fed.LoadOrStore(id, false); r.Raft.AloneSince() == 0 || (hasAsked && !isListed()) {
+		return nil
 	}
 	r.manager.saveOrWarn(func(rec *statedir.Record, _ *Status) { delete(rec.Loss.Absent, id) })
+	if isListed() {
+		return api.Busy("the voter cannot write to its disk", "On the voter, run: pacectl status")
+	}
+	return nil
 }
 
 // currentLoss returns the saved pause and its witnesses, updated from the fleet's state.

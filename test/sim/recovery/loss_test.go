@@ -230,3 +230,18 @@ func TestHonestOnlyVoterDoesNotPauseAfterADowngrade(t *testing.T) {
 		s.During(30*time.Second, sim.Not(isPaused(voter)))
 	})
 }
+
+func TestHonestOnlyVoterDoesNotPauseAfterAFullDisk(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, late := absentLearner(s)
+		voter.BreakDisk(sim.DiskFull)
+		late.Start()
+		s.During(time.Minute, sim.Not(isPaused(voter)))
+		voter.Stop()
+		voter.FixDisk()
+
+		s.Soon(voter.Start().Leads)
+		s.Within(searchTime, late.Follows(voter))
+		s.During(30*time.Second, sim.Not(isPaused(voter)))
+	})
+}
