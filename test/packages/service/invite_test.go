@@ -44,7 +44,7 @@ func TestInviteAtInstall(t *testing.T) {
 	const badSettings = `"check":"settings"`
 	const exposed = "grep -rlsE 'pace1-[A-Za-z0-9_-]{40}|horse' /etc/default /etc/pace-node"
 	h.Run("pacectl leave --yes", forgetKey, "echo "+invite+" >>"+settings)
-	h.Try(doctor).Fails().Contains(badSettings)
+	h.Try(doctor).Fails().Contains(badSettings).Omits("sudo sed")
 	h.Run("systemctl restart pace-node")
 	h.Try(exposed).Prints()
 	awaitJoin()
