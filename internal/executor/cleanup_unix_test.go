@@ -128,6 +128,20 @@ func TestWhatScriptsWriteIsNoData(t *testing.T) {
 	m.wantSetAside(m.applies(m.bundle(3, "v3")), nil)
 }
 
+func TestPushedFilesOfACopiedFolderAreNoData(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.key.Bundle(t, fleet, 1, files{"apply": m.script("apply"), "conf/shop": "same", "seed.db": "old"}))
+
+	// A copy keeps each file's size and modification time, but not its change time.
+	for name, text := range (files{"conf/shop": "same", "seed.db": "new"}) {
+		before, err := os.Stat(m.inBundle(1, name))
+		check(t, err)
+		m.serviceWrites(1, name, text)
+		check(t, os.Chtimes(m.inBundle(1, name), time.Time{}, before.ModTime()))
+	}
+	m.wantSetAside(m.applies(m.bundle(2, "v2")), files{"seed.db": "new"})
+}
+
 func TestDataIsKeptWheneverAServiceWritesIt(t *testing.T) { synctest.Test(t, testDataIsKept) }
 
 func testDataIsKept(t *testing.T) {

@@ -1,17 +1,21 @@
 package aside
 
-// This file finds the changes in a bundle's folder. It reads no file's content, and compares no time with the clock.
+// This file finds the changes in a bundle's folder. It compares no time with the clock.
+// It reads the content of no file, except for the small ones that the push has brought.
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"pace-node/internal/executor/largefiles"
@@ -33,6 +37,9 @@ const pythonCache = "__pycache__"
 type record struct {
 	// Files has the sorted marks of each entry's files. A script may build 100,000 files, so a mark is only a hash.
 	Files map[string][]uint64 `json:"files"`
+	// Pushed has the sorted marks of the small files as they were unpacked. Unlike Files, it outlasts a copy of the
+	// folder, or a new owner.
+	Pushed []uint64 `json:"pushed"`
 	// Writes has the sorted names of the files that each script is known to write; see Keeper.Watch.
 	Writes map[string][]string `json:"writes"`
 	// Built is the last time at which the folder is known to have had no data. It is also the file's modification time,
@@ -104,6 +111,25 @@ func (f file) contentMark() uint64 { return markOf(f.name, f.stamp.Size, f.stamp
 // changeMark has the change time too, because a program may keep a file's size and modification time.
 func (f file) changeMark() uint64 {
 	return markOf(f.name, f.stamp.Size, f.stamp.Modified, f.stamp.Changed)
+}
+
+// readMark returns a mark of the file's bytes, or of a link's target.
+func (f file) readMark() (uint64, error) {
+	if !f.isRegular {
+		target, err := os.Readlink(f.path)
+		return markOf(f.name, "link", target), err
+	}
+	content, err := os.OpenFile(f.path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // A user may have swapped it for a pipe.
+	if err != nil {
+		return 0, err
+	}
+	defer content.Close()
+	if info, err := content.Stat(); err != nil || !info.Mode().IsRegular() {
+		return 0, cmp.Or(err, fs.ErrInvalid)
+	}
+	sum := sha256.New()
+	_, err = io.Copy(sum, io.LimitReader(content, f.stamp.Size+1))
+	return markOf(f.name, sum.Sum(nil)), err
 }
 
 // topOf returns the entry that has the file with this name.
@@ -192,10 +218,22 @@ func (r record) has(top string, mark uint64) bool {
 	return found
 }
 
-// knows reports whether a file is as the scripts have left it.
+// isAsPushed reports whether a file has the content that the push gave it.
+// It reads only a pushed file whose size and modification time are unchanged.
+func (r record) isAsPushed(f file) bool {
+	if _, found := slices.BinarySearch(r.Pushed, f.contentMark()); !found {
+		return false
+	}
+	mark, err := f.readMark()
+	_, found := slices.BinarySearch(r.Pushed, mark)
+	return err == nil && found
+}
+
+// knows reports whether a file is as the push or the scripts have left it.
 // A new hard link alters the change time of all other links, as when pnpm installs a package for a later attempt.
 func (r record) knows(top string, f file) bool {
-	return f.isUntouchedLarge || r.has(top, f.changeMark()) || (f.stamp.Links > 1 && r.has(top, f.contentMark()))
+	return f.isUntouchedLarge || r.has(top, f.changeMark()) || (f.stamp.Links > 1 && r.has(top, f.contentMark())) ||
+		r.isAsPushed(f)
 }
 
 // hasChanged reports whether an entry has a new or changed file. A deleted file leaves nothing to keep.

@@ -16,8 +16,27 @@ import (
 	"pace-node/internal/format/signed"
 )
 
+// NoteUnpacked records that the bundle folder of an attempt has only what its push has brought.
+func (k *Keeper) NoteUnpacked(attempt int64) {
+	r := k.load(attempt)
+	r.Built = time.Now()
+	for top, e := range k.scan(attempt, everyEntry) {
+		r.note(top, e)
+		for _, f := range e.files {
+			if f.isUntouchedLarge {
+				continue
+			}
+			if mark, err := f.readMark(); err == nil {
+				r.Pushed = append(r.Pushed, f.contentMark(), mark)
+			}
+		}
+	}
+	slices.Sort(r.Pushed)
+	k.save(attempt, r)
+}
+
 // NoteBuilt records that the whole bundle folder of an attempt is the work of its push and its scripts.
-// Call it once the bundle is unpacked, and after the attempt's own before-files and apply.
+// Call it after the attempt's own before-files and apply.
 func (k *Keeper) NoteBuilt(attempt int64) {
 	r := k.load(attempt)
 	r.Built = time.Now()
