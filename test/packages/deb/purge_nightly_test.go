@@ -69,7 +69,8 @@ func TestPurgeKeepsTheOriginals(t *testing.T) {
 	voter.Run("mkdir " + home + "/set-aside")
 	hasKept := func() {
 		t.Helper()
-		learner.Run("cat "+home+"/saved/* "+home+"/set-aside/*/db").Contains("my motd", "my env", "my data", "shop-motd")
+		learner.Run("cat "+home+"/saved/* "+home+"/set-aside/*/db").
+			Contains("my motd", "my env", "my data", "shop-motd")
 		learner.Try("runuser -u nobody -- ls " + home).Fails()
 	}
 

@@ -35,7 +35,8 @@ func TestSecretAsksIfAnAbsentStageWouldSplitItsMachines(t *testing.T) {
 		set := func(status int, args ...string) string {
 			s.Helper()
 			args = append([]string{"secret", "set", "--key=" + s.key.File}, args...)
-			return s.wantExit(s.startCommand(s.leader(), cli.Env{Stdin: strings.NewReader("new value")}, args...), status)
+			env := cli.Env{Stdin: strings.NewReader("new value")}
+			return s.wantExit(s.startCommand(s.leader(), env, args...), status)
 		}
 		s.wantExit(s.startPush(v1, "--order=role=primary", "--order=role=replica"), 0)
 
