@@ -61,13 +61,13 @@ func (a *applier) noteUnrecordedFolders(s state) {
 // watchFolder tells the changes that a script of b makes in its folder from data. Call ended after the script.
 func (r *scriptRunner) watchFolder(b *unpacked, name string, isRevert bool) (ended func()) {
 	keeper := r.folders.keeper
+	s, _ := r.store.current() // Scripts run only after the state was loaded.
 	switch {
 	case scripts.OnlyLooks(name) || name == signed.UndoScript:
-		s, _ := r.store.current() // Scripts run only after the state was loaded.
 		// Until check has passed, it may stop before the line that writes its log.
 		learns := name == signed.CheckScript && s.Status.Phase == messages.Checking
 		return keeper.Watch(b.Attempt, name, learns || (name == signed.ReadyScript && s.Status.BeforeApply))
-	case isRevert:
+	case isRevert || s.HasApplied: // A service may have written data since the first run.
 		return keeper.WatchRevert(b.Attempt)
 	}
 	return func() { keeper.NoteBuilt(b.Attempt) }

@@ -121,6 +121,7 @@ func (a *applier) reboot(s *state) error {
 	}
 
 	s.RebootOrdered = true
+	s.MayRevert = false // No revert follows in this boot, and the system may not wait for an orderly stop.
 	if err := a.store.save(*s); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func (a *applier) inheritReboot(s *state, old state, rejected []int) {
 	isRejected := func(push int) bool { return push != noPush && slices.Contains(rejected, push) }
 	s.RebootFor = slices.DeleteFunc(slices.Clone(askers), isRejected)
 	s.RebootDue = len(s.RebootFor) > 0
+	s.RepeatDue = s.RebootDue && old.RepeatDue
 
 	toUndo := old.Rejected
 	if old.awaitsReboot() && isRejected(old.Trying.Push) {

@@ -34,6 +34,10 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 		return
 	}
 
+	crashed := s.MayRevert // See again.go.
+	s.ApplyDue = s.ApplyDue || crashed
+	s.Repeating = s.Repeating && scriptSurvived // After an unsaved revert, apply may need its reboot again.
+
 	rebooted := boot != s.Boot
 	awaitedReboot := s.awaitsReboot()
 	if rebooted {
@@ -46,6 +50,11 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 	if rebooted && awaitedReboot {
 		s.RebootedForward = true // The reboot that apply asked for has happened, so a revert will need one too.
 		s.Status.Error = ""
+	}
+	if crashed {
+		s.Restarts++
+	}
+	if crashed || (rebooted && awaitedReboot) {
 		s.enter(messages.Confirming)
 		return
 	}
@@ -65,6 +74,7 @@ func (s *state) resume(boot string, scriptSurvived bool) {
 	switch s.Status.Phase {
 	case messages.Rebooting, messages.NeedsReboot:
 		// Only this process has restarted. The reboot is still due, so the phase stays.
+		s.MayRevert = followsApply(s.Status.Phase) && !s.RebootOrdered
 	case messages.RebootingToRevert:
 		if rebooted {
 			s.enter(messages.Failed)

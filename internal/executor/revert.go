@@ -44,8 +44,7 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 	// A rollback may return to an earlier push that still needs its reboot.
 	isVoid := func(push int) bool { return push == s.Trying.Push || !errors.Is(cause, errRolledBack) }
 	s.RebootFor = slices.DeleteFunc(slices.Clone(s.RebootFor), isVoid)
-	// If this fails, the machine at worst reboots without need.
-	_ = workdir.RemoveAll(a.folders.path(s.Status.Attempt, workdir.RebootFile))
+	a.folders.forgetReboot(s)
 	return messages.Reverting
 }
 
@@ -58,7 +57,11 @@ func (a *applier) revert(s *state) (messages.Phase, error) {
 	}
 
 	// On a full disk, the saved phase is an earlier one. A restart would resume it, and call the old files a success.
-	_ = a.folders.markFailed(s.Trying)
+	// If the disk takes no mark either, and a restart would not run apply again, the new files have to stay.
+	if a.folders.markFailed(s.Trying) != nil && s.markUnsaved && a.store.hasUnsaved() {
+		status.failToRevert(errors.New("its disk takes no changes, so it keeps the push"))
+		return messages.Failed, nil
+	}
 
 	// Never revert to a bundle of a fleet that this machine has left.
 	hasPrevious := s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet

@@ -92,7 +92,7 @@ func (k *Keeper) Watch(attempt int64, script string, learns bool) (ended func())
 	}
 }
 
-// WatchRevert is for before-files and apply of the last good attempt, when a revert runs them again.
+// WatchRevert is for before-files and apply when they run again after a success, as in a revert.
 // They may build the same files again, but a file with a new name is data.
 func (k *Keeper) WatchRevert(attempt int64) (ended func()) {
 	r := k.load(attempt)
