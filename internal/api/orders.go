@@ -242,7 +242,7 @@ type AttemptRequest struct {
 	Rejected []int `json:"rejected,omitempty"`
 
 	// Push is the number of the bundle's push, and Carried lists the changes that the attempt delivers.
-	// Neither is signed, so the machine only shows them, and repeats them in its Progress.
+	// Neither is signed, so they allow nothing. The machine shows them, and repeats them in its Progress.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
 

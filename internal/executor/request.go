@@ -2,6 +2,7 @@ package executor
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"pace-node/internal/executor/trust"
@@ -33,7 +34,7 @@ type Request struct {
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	AttemptID string `json:"attempt_id"`
 	// Push is the number of the push. Carried lists the changes that the attempt delivers, such as a new secret, which
-	// it lists by name. Both fields come from the leader and are not signed, so the executor decides nothing by them.
+	// it lists by name. Both fields come from the leader and are not signed, so they allow nothing.
 	// No script sees them.
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
@@ -64,4 +65,12 @@ func (r Request) claim() trust.Claim {
 type Job struct {
 	Request
 	Files map[string][]byte `json:"files"`
+}
+
+// deliversSecret reports whether the fleet's value of a secret may be new to this machine.
+// A label may have brought the secret, and a full list of changes may lack it.
+func (r Request) deliversSecret(name string) bool {
+	return len(r.Carried) >= MaxCarried || slices.ContainsFunc(r.Carried, func(c terms.Change) bool {
+		return c.Kind == terms.OfLabel || (c.Kind == terms.OfSecret && c.Name == name)
+	})
 }

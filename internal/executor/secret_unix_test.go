@@ -230,3 +230,22 @@ func TestOutdatedValueIsNotReplacedByAnOlderOne(t *testing.T) {
 	give(1, "good")
 	m.applies(picky) // control
 }
+
+func TestAttemptThatDeliversASecretNeverKeepsAnotherValue(t *testing.T) {
+	m := newMachine(t, "")
+	file := m.tracingSecrets()
+	m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", 2, "ahead")}
+	m.applies(file)
+
+	m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", 1, "wanted")}
+	for _, change := range []terms.Change{{Kind: terms.OfSecret, Name: "password"}, {Kind: terms.OfLabel}} {
+		m.request.Carried = []terms.Change{change}
+		if m.start(file) == nil {
+			t.Fatalf("with %+v, the attempt starts without the fleet's value", change)
+		}
+	}
+
+	m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "password", 1, "ahead")}
+	m.applies(file) // control
+	m.ran("apply password:ahead apply password:ahead")
+}
