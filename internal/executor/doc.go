@@ -19,6 +19,7 @@
 //   - start.go, folders.go, and packages workdir, secrets and largefiles: what is verified before a bundle starts
 //   - phases.go, ready.go, reboot.go and revert.go: the steps of an attempt
 //   - again.go: running apply again, after a crash or a reboot
+//   - disks.go: flushing the disks before a result counts
 //   - withdraw.go: deleting a secret that the machine no longer gets
 //   - cleanup.go, and package aside: deleting an attempt's folder, but not the data in it
 //   - rejected.go: cancelling the reboot of a push that was rolled back

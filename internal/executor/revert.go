@@ -36,6 +36,7 @@ func (a *applier) beginRevert(s *state, cause error) messages.Phase {
 	hadCheck := s.LastGood != nil && s.LastGood.has(signed.CheckScript)
 	s.Status.SideEffects = messages.SideEffects{
 		SetAside:               s.Status.SideEffects.SetAside,
+		FailedDisks:            s.Status.SideEffects.FailedDisks,
 		UnhealthyBeforeAttempt: hadCheck && s.Status.Unhealthy != "" && !s.CheckCutShort,
 	}
 

@@ -67,6 +67,8 @@ type SideEffects struct {
 	// SetAside has the new places of files that were replaced or removed, and of the data in an old bundle's folder.
 	// Only a person may delete them.
 	SetAside string `json:"set_aside,omitempty"`
+	// FailedDisks has the data disks that had failed before the attempt. Writes to them may be lost.
+	FailedDisks string `json:"failed_disks,omitempty"`
 
 	// UnhealthyBeforeAttempt is set for a failed attempt if the previous bundle's check was failing before it.
 	UnhealthyBeforeAttempt bool `json:"unhealthy_before_attempt,omitempty"`
@@ -78,6 +80,7 @@ type SideEffects struct {
 func (a SideEffects) Cleaned() SideEffects {
 	texts := []*string{
 		&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.StaleAfterRevert, &a.Discarded, &a.SetAside,
+		&a.FailedDisks,
 	}
 	for _, text := range texts {
 		*text = clip.Line(signed.OneLine(*text), MaxSideEffects)

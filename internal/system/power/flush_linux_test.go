@@ -3,9 +3,11 @@ package power
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestFlushLeavesNetworkMountsAlone(t *testing.T) {
@@ -34,6 +36,7 @@ func TestFlushLeavesNetworkMountsAlone(t *testing.T) {
 }
 
 func TestFlushNamesADiskThatFailsOrHangs(t *testing.T) {
+	t.Cleanup(abandoned.Clear)
 	synctest.Test(t, func(t *testing.T) {
 		flush := func(volume string) error {
 			if volume == "/hung" {
@@ -48,6 +51,48 @@ func TestFlushNamesADiskThatFailsOrHangs(t *testing.T) {
 		for _, bad := range []string{"/broken", "/hung"} {
 			if err := flushAll([]string{"/", bad}, flush); err == nil || !strings.Contains(err.Error(), bad) {
 				t.Errorf("%s: got %v", bad, err)
+			}
+		}
+	})
+}
+
+func TestOnlyADataDiskThatWasBadBeforeIsIgnored(t *testing.T) {
+	t.Cleanup(abandoned.Clear)
+	synctest.Test(t, func(t *testing.T) {
+		volumes := []string{"/", "/dead", "/stuck", "/busy"}
+		var busyFails atomic.Bool
+		flush := func(volume string) error {
+			switch volume {
+			case "/dead":
+				return syscall.EIO
+			case "/stuck":
+				<-t.Context().Done()
+			case "/busy":
+				time.Sleep(time.Minute)
+				if busyFails.Swap(false) {
+					return syscall.EIO
+				}
+			}
+			return nil
+		}
+		needs := func(volume string) func() error {
+			return func() error { return flushAll([]string{volume}, flush) }
+		}
+
+		// The test's own flush gets the error, after the change has begun.
+		bad := testDisks(volumes, flush)
+		busyFails.Store(true)
+		if _, err := flushDespite(bad, volumes, flush, needs("/")); err == nil {
+			t.Error("a disk that has failed during the change is ignored")
+		}
+
+		ignored, err := flushDespite(bad, volumes, flush, needs("/"))
+		if err != nil || !slices.Equal(ignored, []string{"/dead", "/stuck"}) {
+			t.Errorf("got %q, %v", ignored, err)
+		}
+		for _, needed := range ignored {
+			if _, err := flushDespite(bad, volumes, flush, needs(needed)); err == nil {
+				t.Errorf("%s is ignored, although it is needed", needed)
 			}
 		}
 	})

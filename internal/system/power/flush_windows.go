@@ -73,3 +73,24 @@ func isDiskError(err error) bool {
 	return errors.Is(err, windows.ERROR_IO_DEVICE) || errors.Is(err, windows.ERROR_CRC) ||
 		errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_REGISTRY_IO_FAILED)
 }
+
+// systemFolders returns the folders whose disks are no data disks.
+func systemFolders() []string {
+	folder, _ := windows.GetWindowsDirectory()
+	return []string{folder, registryVolume}
+}
+
+// volumeOf returns the argument of flushVolume for a folder, or "" if the folder is on no local volume.
+func volumeOf(folder string) string {
+	if folder == registryVolume {
+		return folder
+	}
+
+	var root, name [windows.MAX_PATH + 1]uint16
+	path, err := windows.UTF16PtrFromString(folder)
+	if err != nil || windows.GetVolumePathName(path, &root[0], uint32(len(root))) != nil ||
+		windows.GetVolumeNameForVolumeMountPoint(&root[0], &name[0], uint32(len(name))) != nil {
+		return ""
+	}
+	return strings.TrimSuffix(windows.UTF16ToString(name[:]), `\`)
+}

@@ -1,0 +1,81 @@
+package executor
+
+// This file flushes the disks. A data disk that was bad before an attempt or a command, and has none of pace-node's
+// files, only causes a warning. Otherwise one dead disk would block every push, and the command that repairs it.
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"pace-node/internal/files/disk"
+	"pace-node/internal/system/power"
+)
+
+// diskTester is a Power that can tell its disks apart. Any other Power has one disk.
+type diskTester interface {
+	TestDisks() power.BadDisks
+	FlushDespite(bad power.BadDisks, needed []string) (ignored []string, err error)
+}
+
+var _ diskTester = power.System{}
+
+// testDisks returns the disks that are bad now.
+func (a *applier) testDisks() power.BadDisks {
+	if tester, ok := a.Power.(diskTester); ok {
+		return tester.TestDisks()
+	}
+	return power.BadDisks{}
+}
+
+// flush writes all cached data to the disks. It is not canceled when the applier closes. Otherwise a script that has
+// just restarted the node would run again.
+func (a *applier) flush() error {
+	s, _ := a.store.current() // The empty state ignores no disk.
+	if !s.Status.Phase.Running() {
+		s.BadDisks = a.testDisks() // Between attempts, only the executor's own files need a flush.
+	}
+	_, err := a.flushDespite(s.BadDisks)
+	return err
+}
+
+// prepareFlush is for a command. Call it before the command, and its result afterwards.
+func (a *applier) prepareFlush() (flush func() (ignored []string, err error)) {
+	bad := a.testDisks()
+	return func() ([]string, error) { return a.flushDespite(bad) }
+}
+
+// flushDespite returns the bad disks that it has ignored.
+func (a *applier) flushDespite(bad power.BadDisks) (ignored []string, err error) {
+	if tester, ok := a.Power.(diskTester); ok && len(bad.Failed)+len(bad.Slow) > 0 {
+		ignored, err = tester.FlushDespite(bad, a.ownFolders())
+	} else {
+		err = a.Power.Flush()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the changes could not be written to disk: %w", err)
+	}
+	return ignored, nil
+}
+
+// ownFolders returns the folders of the executor, of its program, and of the files that its bundles list.
+func (a *applier) ownFolders() []string {
+	folders := []string{a.home.Dir, filepath.Dir(a.program)}
+	s, _ := a.store.current() // The empty state has no bundles.
+	for _, b := range s.bundlesInUse() {
+		target, _ := a.folders.targetOf(b) // Placing the files reports this error.
+		for _, want := range target.Wants {
+			folders = append(folders, filepath.Dir(disk.Tree{Root: a.FilesRoot}.Locate(want.Path)))
+		}
+	}
+	slices.Sort(folders)
+	return slices.Compact(folders)
+}
+
+// noteFailedDisks makes the attempt warn of disks that it ignores.
+func (a *applier) noteFailedDisks(s *state, disks []string) {
+	if len(disks) > 0 {
+		a.Log.Warn("A disk had failed before the attempt", "disks", disks)
+		s.Status.SideEffects.FailedDisks = appendPaths("", disks)
+	}
+}
