@@ -22,6 +22,9 @@ func (a bundles) Current(fleet string) (run.Bundle, error) {
 	if s.Status.Fleet == fleet {
 		bundle.Serial = s.Status.Current
 	}
+	for _, b := range s.bundlesInUse() {
+		bundle.InUse = bundle.InUse || b.Fleet == fleet
+	}
 	return bundle, err
 }
 
