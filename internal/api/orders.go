@@ -246,6 +246,9 @@ type AttemptRequest struct {
 	Push    int            `json:"push,omitempty"`
 	Carried []terms.Change `json:"carried,omitempty"`
 
+	// AwaitLabels has the fleet's copy of the labels, if the machine has no bundle yet. It must not start with others.
+	AwaitLabels *messages.Labels `json:"await_labels,omitempty"`
+
 	// The machine's executor verifies the signatures of the labels and secrets.
 	// LabelChanges are signed documents, oldest first.
 	LabelChanges []string              `json:"label_changes,omitempty"`
@@ -285,6 +288,9 @@ type Progress struct {
 
 	// SideEffects is only set once the attempt has ended.
 	SideEffects messages.SideEffects `json:"side_effects,omitzero"`
+
+	// OtherLabels has the machine's labels, if the attempt has not started because of AttemptRequest.AwaitLabels.
+	OtherLabels *messages.Labels `json:"other_labels,omitempty"`
 
 	// LatestID is only set if the attempt has not started. It is the id of the latest attempt that has.
 	LatestID string `json:"latest_id,omitempty"`

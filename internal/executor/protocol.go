@@ -52,8 +52,9 @@ type (
 		SecretFiles []messages.SecretFile `json:"secret_files,omitempty"`
 
 		// The cause of Error, if it is of one of these types.
-		NoRoom    *durable.NoRoomError `json:"no_room,omitempty"`
-		Unlabeled *list.UnlabeledError `json:"unlabeled,omitempty"`
+		NoRoom      *durable.NoRoomError `json:"no_room,omitempty"`
+		Unlabeled   *list.UnlabeledError `json:"unlabeled,omitempty"`
+		OtherLabels *OtherLabelsError    `json:"other_labels,omitempty"`
 	}
 )
 

@@ -30,6 +30,9 @@ type Request struct {
 	Secrets messages.SecretUpdate `json:"secrets,omitzero"`
 	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.
 	LabelChanges []string `json:"label_changes,omitempty"`
+	// AwaitLabels has the labels that the fleet lists, if the attempt must not start with others. It is not signed, so
+	// it can only keep an attempt from starting.
+	AwaitLabels *messages.Labels `json:"await_labels,omitempty"`
 	// AttemptID is the leader's id for this attempt, and is optional. If the last attempt had the same id, Start does
 	// nothing and Finish returns its result. Otherwise a bundle that restarts the node would run again and again.
 	AttemptID string `json:"attempt_id"`

@@ -98,6 +98,7 @@ func (a *applier) handle(ctx context.Context, conn net.Conn) {
 		answer.Error = clip.Error(err.Error())
 		answer.NoRoom, _ = errors.AsType[*durable.NoRoomError](err)
 		answer.Unlabeled, _ = errors.AsType[*list.UnlabeledError](err)
+		answer.OtherLabels, _ = errors.AsType[*OtherLabelsError](err)
 		answer.Refusal = nameOfRefusal(err)
 	}
 	_ = json.NewEncoder(conn).Encode(answer) // The caller reports a missing reply.

@@ -68,17 +68,6 @@ func (v *View) LabelChanges(id string) (changes []*LabelChange) {
 	return changes
 }
 
-// WithLabelChanges returns the set of machines, by id, for which LabelChanges returns any change.
-func (v *View) WithLabelChanges() map[string]bool {
-	ids := map[string]bool{}
-	for _, labelChange := range v.data.LabelChanges {
-		for _, id := range labelChange.Machines {
-			ids[id] = true
-		}
-	}
-	return ids
-}
-
 // LabelSerial returns the highest serial among the signed changes for these machines, or 0.
 // It ignores serials that are far in the future at the Unix time now, because one of those would hide all others.
 func (v *View) LabelSerial(ids []string, now int64) (serial int64) {

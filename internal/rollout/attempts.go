@@ -214,6 +214,9 @@ func (l *leader) withInputs(
 	leftOut := func(c fleet.Change) bool { return slices.Contains(deployment.Pending, c) && !deployment.Carries(c) }
 
 	order.LabelChanges = labelChanges(v, m.ID)
+	if l.awaitsFirstBundle(v, m) {
+		order.AwaitLabels = &messages.Labels{Assigned: m.Labels}
+	}
 	if !leftOut(fleet.Change{Kind: fleet.OfUpgrade, Value: deployment.Upgrade}) {
 		order.Upgrade = deployment.Upgrade
 	}
@@ -339,6 +342,7 @@ func (l *leader) noteProgress(t *attempt, news api.Progress, err error) (ended b
 	c.lines.note(news)
 	c.sideEffects.note(news)
 	c.noteLabels(news)
+	c.noteOtherLabels(news)
 	l.advanceLocked(t, news)
 	return true
 }

@@ -50,6 +50,8 @@ type contact struct {
 	withdrawal  withdrawal
 	deferral    *deferral        // its latest answer to whether it is ready; never nil
 	labels      *messages.Labels // as the machine last reported them; nil if it has not
+	bundleFrom  string           // the id of the latest attempt with which it has reported a bundle
+	otherLabels *messages.Labels // with which it has refused its latest attempt; nil if it has not
 	name        string           // the name that its scripts see; reported with the labels
 
 	repairableSince time.Time // zero while it is offline, or has nothing to repair
@@ -123,6 +125,7 @@ func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c
 func (s *Service) ForgetProblem(id string) {
 	s.editContact(id, func(c *contact) {
 		c.needsProbe = true
+		c.otherLabels = nil
 		c.forgetProblem()
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
@@ -17,6 +18,9 @@ import (
 // The machine keeps the labels whose signatures it has verified, and its scripts see only those.
 // The two copies can differ, as after a restore. So each machine reports its labels, and the leader compares them.
 // The leader keeps the reports only in memory.
+//
+// A machine starts its first bundle only if both copies are equal, because it would place the wrong files otherwise.
+// A later bundle does not wait, because it may be an urgent fix. The machine is then not up to date.
 
 // Limits of what the leader keeps of one machine's report. An honest machine stays below them.
 const (
@@ -33,24 +37,52 @@ func labelChanges(v *fleet.View, id string) (documents []string) {
 	return documents
 }
 
-// noteLabels takes the labels and the name from a machine's answer about an attempt that has ended.
-// It cuts them to size, because a hacked machine could otherwise fill the leader's memory.
-func (c *contact) noteLabels(news api.Progress) {
-	if !ranScripts(news.State) {
-		return
-	}
+// hasFleetsBundle reports whether m has a bundle from its present time as a member.
+// A machine that has left and joined again still reports its old bundle, but has no recorded success.
+func hasFleetsBundle(m *fleet.Member) bool { return m.Deployment.Push != 0 && m.Deployment.HasBundle() }
 
-	c.name = news.Name[:min(len(news.Name), maxReportedBytes)]
-	c.labels = &messages.Labels{Assigned: map[string]string{}, Refusal: api.ClipReason(news.Labels.Refusal)}
+// awaitsFirstBundle reports whether m's next attempt must wait for its labels.
+// A recovery can lose the successes of a machine, so then the machine's own word counts too.
+func (l *leader) awaitsFirstBundle(v *fleet.View, m *fleet.Member) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reportsBundle := strings.HasPrefix(l.contactLocked(m.ID).bundleFrom, v.FleetID()+"-") // see attemptID
+	hasBundle := hasFleetsBundle(m) || (v.Recovered() && reportsBundle)
+	return !hasBundle
+}
+
+// noteLabels takes the labels and the name from a machine's answer about an attempt that has ended.
+func (c *contact) noteLabels(news api.Progress) {
+	if news.Serial != 0 {
+		c.bundleFrom = api.ClipReason(news.AttemptID)
+	}
+	if ranScripts(news.State) {
+		c.name = news.Name[:min(len(news.Name), maxReportedBytes)]
+		c.labels = clipLabels(news.Labels)
+	}
+}
+
+// noteOtherLabels records whether an attempt has ended because the machine waits for its labels.
+func (c *contact) noteOtherLabels(news api.Progress) {
+	c.otherLabels = nil
+	if news.State == fleet.AttemptNotStarted && news.OtherLabels != nil {
+		c.otherLabels = clipLabels(*news.OtherLabels)
+	}
+}
+
+// clipLabels cuts a report to size, because a hacked machine could otherwise fill the leader's memory.
+func clipLabels(reported messages.Labels) *messages.Labels {
+	labels := &messages.Labels{Assigned: map[string]string{}, Refusal: api.ClipReason(reported.Refusal)}
 	size := 0
-	for _, key := range slices.Sorted(maps.Keys(news.Labels.Assigned)) {
-		value := news.Labels.Assigned[key]
+	for _, key := range slices.Sorted(maps.Keys(reported.Assigned)) {
+		value := reported.Assigned[key]
 		size += len(key) + len(value)
-		if size > maxReportedBytes || len(c.labels.Assigned) == maxReportedLabels {
+		if size > maxReportedBytes || len(labels.Assigned) == maxReportedLabels {
 			break
 		}
-		c.labels.Assigned[key] = value
+		labels.Assigned[key] = value
 	}
+	return labels
 }
 
 // ranScripts reports whether an attempt in this state has run the bundle's scripts, and is not running them now.
@@ -58,23 +90,24 @@ func ranScripts(state fleet.AttemptState) bool {
 	return state == fleet.AttemptApplied || state == fleet.AttemptNeedsReboot || state.Failed()
 }
 
-// acceptedLabels returns the labels that m has reported.
-// It returns nil if this node does not know them, or if a change of labels is still on its way to m.
-func (s *Service) acceptedLabels(m *fleet.Member) *messages.Labels {
+// reportedLabels returns the labels that m has reported, or nil if this node does not know them.
+// waits is set if m has refused its first bundle because of them.
+func (s *Service) reportedLabels(m *fleet.Member) (_ *messages.Labels, waits bool) {
 	l := s.leader.Load()
 	if l == nil {
-		return nil
-	}
-	if m.Deployment.Lacks(fleet.OfLabel) || !ranScripts(m.Deployment.State) {
-		return nil
+		return nil, false
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c := l.contacts[m.ID]; c != nil {
-		return c.labels
+	switch c := l.contacts[m.ID]; {
+	case c == nil:
+	case c.otherLabels != nil:
+		return c.otherLabels, true
+	case ranScripts(m.Deployment.State) || hasFleetsBundle(m):
+		return c.labels, false
 	}
-	return nil
+	return nil, false
 }
 
 // appliedName returns the name that m's scripts see, if m has been renamed since its last attempt. Otherwise it is "".
@@ -97,36 +130,42 @@ func (s *Service) appliedName(m *fleet.Member) string {
 // HasLabels reports whether a machine is known to have accepted the labels in the fleet's copy. Only the leader knows.
 func (s *Service) HasLabels(id string) bool {
 	m, _ := s.node.View().Member(id)
-	accepted := s.acceptedLabels(&m)
-	return accepted != nil && maps.Equal(accepted.Assigned, m.Labels)
+	reported, _ := s.reportedLabels(&m)
+	isSettled := ranScripts(m.Deployment.State) && !m.Deployment.Lacks(fleet.OfLabel)
+	return isSettled && reported != nil && maps.Equal(reported.Assigned, m.Labels)
 }
 
 // LabelMismatch returns how the labels that m's scripts see differ from the fleet's copy, or nil.
+// It leaves out each label whose change is still on its way to m.
 func (s *Service) LabelMismatch(m *fleet.Member) *api.LabelMismatch {
-	accepted := s.acceptedLabels(m)
-	if accepted == nil || maps.Equal(accepted.Assigned, m.Labels) {
+	reported, waits := s.reportedLabels(m)
+	if reported == nil || maps.Equal(reported.Assigned, m.Labels) {
 		return nil
 	}
 
-	mismatch := &api.LabelMismatch{Accepted: map[string]string{}, Refusal: accepted.Refusal}
-	both := map[string]string{} // Only its keys matter: those of either copy.
-	maps.Copy(both, accepted.Assigned)
-	maps.Copy(both, m.Labels)
-	for _, key := range slices.Sorted(maps.Keys(both)) {
-		value, has := accepted.Assigned[key]
-		if value == m.Labels[key] {
-			continue
-		}
-		// The machine may be hacked. display.Sentence only escapes control characters and invisible ones.
-		mismatch.Keys = append(mismatch.Keys, display.Sentence(key))
-		if has {
-			mismatch.Accepted[display.Sentence(key)] = display.Sentence(value)
+	expected := *reported
+	expected.Assigned = maps.Clone(reported.Assigned)
+	for _, change := range m.Deployment.Pending {
+		if change.Kind == fleet.OfLabel && !waits { // A machine that waits has seen all changes.
+			expected.Assigned[change.Name] = m.Labels[change.Name]
 		}
 	}
-	if len(mismatch.Keys) == 0 { // A hacked machine may report an empty value, which is the same as no label.
+	return api.CompareLabels(expected, m.Labels)
+}
+
+// LackingLabels returns the keys of the labels of m that need a new signature.
+// Those are the labels that differ. Before m has reported its labels, they are all that have no signed change.
+func (s *Service) LackingLabels(v *fleet.View, m *fleet.Member) (keys []string) {
+	if mismatch := s.LabelMismatch(m); mismatch != nil {
+		return mismatch.Keys
+	}
+	// A machine with a bundle may have newer labels than a recovered fleet, so wait for its report.
+	if reported, _ := s.reportedLabels(m); reported != nil || hasFleetsBundle(m) {
 		return nil
 	}
-	return mismatch
+
+	signers := v.LabelSigners(m.ID)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(key string) bool { return signers[key] != "" })
 }
 
 // failureByLabels returns why a mismatch makes a command fail on a machine that has applied its change, or "".
@@ -141,9 +180,7 @@ func failureByLabels(question planner.Question, mismatch *api.LabelMismatch) str
 	case mismatch == nil:
 		return ""
 	case question.Push != 0 || question.Apply != 0:
-		return "it has applied the change, but with other labels than the fleet's, so it may lack files. " +
-			"That does not stop the rollout. Its scripts see " + mismatch.String() +
-			". To fix that, read: pacectl help docs/troubleshooting.md#a-machines-labels-differ"
+		return "it has applied the change, but may lack files, because " + mismatch.Explain()
 	case slices.ContainsFunc(mismatch.Keys, isAsked):
 		return "its scripts see " + mismatch.String()
 	}
@@ -153,12 +190,11 @@ func failureByLabels(question planner.Question, mismatch *api.LabelMismatch) str
 // showLabelMismatches raises or clears conditions.LabelsDiffer.
 func (s *Service) showLabelMismatches(v *fleet.View) {
 	count := 0
-	var example, fix string
+	example := ""
 	for m := range v.ReadMembers() {
 		if mismatch := s.LabelMismatch(m); mismatch != nil {
 			count++
 			example = fmt.Sprintf("Scripts on %s see %s", s.name(m.ID), mismatch)
-			fix = labelCommand(s.name(m.ID), mismatch.Keys[0], m.Labels) // One label is enough for the example.
 		}
 	}
 	if count == 0 {
@@ -169,18 +205,7 @@ func (s *Service) showLabelMismatches(v *fleet.View) {
 	detail := "The labels of " + display.Plural(count, "machine", "machines") +
 		" differ from the fleet's copy. " + example
 	if v.Recovered() {
-		detail += ". After a recovery, the fleet's value may be the older one, so check it before you assign it"
+		detail += ". After a recovery, the fleet's value may be the older one, so check it before you sign it"
 	}
-	s.cfg.Board.RaiseWith(conditions.LabelsDiffer, detail, fix)
-}
-
-// labelCommand returns the command that gives a machine the fleet's value of one label. If the fleet has none, the
-// operator fills it in. It never suggests the value that the machine reports, because a hacked machine could then ask
-// for a label that gives it secrets.
-func labelCommand(machine, key string, labels map[string]string) string {
-	label := "KEY=VALUE"
-	if value, has := labels[key]; has {
-		label = display.Argument(key + "=" + value)
-	}
-	return "pacectl label " + display.Word(machine) + " " + label
+	s.cfg.Board.Set(true, conditions.LabelsDiffer, detail)
 }

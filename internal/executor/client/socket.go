@@ -30,6 +30,9 @@ func (e remoteError) Unwrap() error {
 	if e.reply.Unlabeled != nil {
 		return e.reply.Unlabeled
 	}
+	if e.reply.OtherLabels != nil {
+		return e.reply.OtherLabels
+	}
 	return executor.RefusalNamed(e.reply.Refusal)
 }
 

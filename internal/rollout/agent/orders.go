@@ -9,6 +9,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/messages"
 )
 
 // Heartbeat is the longest that a machine delays its answer about a running attempt whose phase has not changed.
@@ -18,7 +19,10 @@ const Heartbeat = 5 * time.Second
 //
 // It is kept apart from the progress of the latest attempt that has started, because a leader may ask for both.
 // Say birch has finished the attempt 40, and the attempt 57 does not start. A backup can bring back 40 as open.
-type unstartedAttempt struct{ id, cause string }
+type unstartedAttempt struct {
+	id, cause   string
+	otherLabels *messages.Labels // see api.Progress
+}
 
 // awaitLoaded waits until this node has read its latest attempt from the executor, or knows that it cannot.
 func (s *Service) awaitLoaded(ctx context.Context) error {
@@ -97,13 +101,15 @@ func (s *Service) accept(order api.AttemptRequest, mode orderMode) (api.Progress
 	case s.progress.AttemptID == order.AttemptID: // The leader asks again, and gets the current progress.
 	case s.unstarted.id == order.AttemptID:
 		next.Error = s.unstarted.cause
+		next.OtherLabels = s.unstarted.otherLabels
 		return next, nil, nil
 	case s.progress.State == fleet.AttemptRunning || len(s.attempts) > 0: // Another attempt runs, or is about to.
 		next.Error = executor.ErrBusy.Error()
 		return next, nil, nil
 	case mode == watchOnly:
 		next.Error = "the order to apply did not reach it in time"
-		s.unstarted = unstartedAttempt{order.AttemptID, next.Error} // A delayed order to apply gets the same answer.
+		// A delayed order to apply gets the same answer.
+		s.unstarted = unstartedAttempt{id: order.AttemptID, cause: next.Error}
 		return next, nil, nil
 	default:
 		next.State = fleet.AttemptRunning
