@@ -22,7 +22,7 @@ const exitStatuses = `0   success
 4   the fleet refused
 5   no answer, or no leader; a change that was sent may still take effect
 65  a script's output was cut, or run has masked a secret in it
-75  nothing failed, but machines still wait for the change
+75  nothing failed, but a part is not done, as when machines still wait
 78  invalid configuration
 130 interrupted by Ctrl-C
 141 the reader of the output, such as head, has closed the pipe

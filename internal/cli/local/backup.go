@@ -51,7 +51,8 @@ type BackupSource struct {
 	CheckFleet func(fleetID string) error
 }
 
-// Save encrypts and writes a backup. What is left out on purpose is only mentioned in the result.
+// Save encrypts and writes a backup. What else it lacks, such as a limited key's push, is in
+// the result's field Incomplete.
 //
 // An incomplete backup is an error, because a nightly job looks only at the exit status.
 // Save still writes such a backup, but never over an earlier one.
@@ -109,7 +110,7 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 		return api.Done{}, host.NewError("the backup is incomplete. "+message,
 			"Keep your earlier backup, and make another one on the leader.")
 	}
-	return api.Done{Revision: view.Revision(), Text: message}, nil
+	return api.Done{Revision: view.Revision(), Text: message, Incomplete: strings.Join(backup.Gaps, " ")}, nil
 }
 
 // position says whose state a backup has, and how new that is.

@@ -22,7 +22,8 @@ import (
 // ExportBackup writes a backup to out, with the secrets and pushes from the state directory dir.
 // The pushes are those that machines have or should have. It records in backup what that holds and lacks.
 //
-// A thief with a limited key must not be able to fail backups. So such a key's push never makes a backup incomplete.
+// A thief with a limited key must not be able to fail backups. So a backup without such a key's push still
+// replaces the earlier one.
 // It is left out if the backup would then take more than half of free, which is the space on the disk that gets it.
 // The other half is for the next backup, which must be complete before it replaces this one.
 func ExportBackup(out io.Writer, backup *statedir.Backup, dir string, free int64) error {

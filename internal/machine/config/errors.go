@@ -14,7 +14,7 @@ const (
 	ExitRefused  = 4  // the fleet refused the request
 	ExitNoAnswer = 5  // no node answered, or the fleet has no leader
 	ExitAltered  = 65 // a script's output was cut, or a secret in it was masked (EX_DATAERR)
-	ExitDeferred = 75 // nothing failed, but some machines will follow later (EX_TEMPFAIL)
+	ExitDeferred = 75 // nothing failed, but a part is not done yet (EX_TEMPFAIL)
 	ExitConfig   = 78 // invalid configuration (EX_CONFIG); systemd does not retry
 )
 
