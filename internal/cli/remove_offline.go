@@ -38,7 +38,7 @@ func removeOffline(s *session.Session, words []string, offlineFor string, yes bo
 		return err
 	}
 	if len(gone) == 0 {
-		return s.UI.Done(&api.Done{Text: "There is no learner to remove."}, nil)
+		return s.UI.Done(&api.Done{Text: "No learner was removed."}, nil)
 	}
 	if err := confirmRemovals(s, f, gone, questionForList(f, gone), yes); err != nil {
 		return err
