@@ -56,3 +56,15 @@ func (p *Plan) findWithdrawal(m *machine) finding {
 	}
 	return p.pending()
 }
+
+// cannotWithdrawCause explains a machine that findWithdrawal skips.
+const cannotWithdrawCause = "it has not deleted the secret, and is asked again each minute. " +
+	"Check its disk, and whether its version is too old"
+
+// keepsSecret reports whether m may still have a secret that one of the changes takes away, although no command waits
+// for m. A machine that has never had an attempt has no secret.
+func (m *machine) keepsSecret(changes []fleet.Change, outcome Outcome) bool {
+	isLeftBehind := outcome == OutcomeOffline || outcome == OutcomeHeld || outcome == OutcomeSkipped
+	lacksRemoval := func(c fleet.Change) bool { return c.Kind == fleet.OfSecretRemoval && !m.has(c) }
+	return isLeftBehind && m.Deployment.Attempt != 0 && slices.ContainsFunc(changes, lacksRemoval)
+}

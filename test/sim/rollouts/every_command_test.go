@@ -100,7 +100,7 @@ var commandRows = []commandRow{
 	{line: "release m01", prepare: (*drill).holdTarget, done: not((*drill).isHeld)},
 	{line: "secret set password --to=$ID $SIGN", done: (*drill).hasSecret},
 	{line: "secret remove password --yes", prepare: (*drill).setSecret, done: not((*drill).hasSecret),
-		again: exitRefused},
+		again: exitRefused, voterOff: config.ExitDeferred},
 	{line: "set enrollment.per-source=9", done: func(s *drill) bool { return s.lead().Written() == 9 }},
 	{line: "trust --fleet $COLLEAGUE $SIGN", done: func(s *drill) bool { return len(s.lead().View().Signers()) > 0 }},
 	{line: "run m01 $SIGN -- true", done: (*drill).targetRanCommand},

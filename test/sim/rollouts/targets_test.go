@@ -297,6 +297,6 @@ func TestRemovalWaitsForAMachineThatIsLeavingTheSecret_Race(t *testing.T) {
 		s.label(s.key, config.ExitDeferred, leaving.Name, production)
 
 		// The executor still has the value, although the secret no longer selects the machine.
-		s.Contains(s.wantExit(s.pacectl("secret", "remove", "password", "--yes"), 0), "1 of 2 machines", leaving.Name)
+		s.Contains(s.wantExit(s.pacectl("secret", "remove", "password", "--yes"), 75), "1 of 2 machines", leaving.Name)
 	})
 }

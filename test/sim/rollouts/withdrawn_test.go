@@ -63,3 +63,25 @@ func TestMachineWithoutAPushDeletesASecretOnceItIsAvailable(t *testing.T) {
 		s.wantHolders(db, first)
 	})
 }
+
+func TestSecretIsNotRemovedWhileAMachineMayHaveACopy(t *testing.T) {
+	run(t, 1, 2, func(s *site) {
+		laptop, held := s.hosts[1], s.hosts[2]
+		set := func(status int, to string) { s.wantExit(s.startSecret("long value", "--to="+to), status) }
+		remove := func(status int) { s.wantExit(s.pacectl("secret", "remove", "password", "--yes"), status) }
+		s.rollOut(v1)
+		set(0, "all")
+		remove(0) // control
+
+		set(0, "all")
+		s.do(api.Hold, held)
+		remove(config.ExitDeferred)
+		s.do(api.Release, held)
+
+		set(0, "all")
+		laptop.Stop()
+		s.wait(time.Minute)
+		set(0, "all") // A new value takes nothing away.
+		set(config.ExitDeferred, held.ID())
+	})
+}
