@@ -130,6 +130,9 @@ func (p *port) authenticate(raw net.Conn, handleInbound inboundHandler) error {
 	defer p.handshakes.remove(held)
 
 	conn, err := handshake(ctx, raw, tls.Server, p.tls)
+	if _, isSilent := errors.AsType[silenceError](err); isSilent && ctx.Err() == nil {
+		return err // The client has only tested the port, as Hub.TryTCP does. That is no refusal.
+	}
 	if err != nil {
 		return causeOr(ctx, fmt.Errorf("%w: %w", refuseHandshake, err))
 	}

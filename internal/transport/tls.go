@@ -155,6 +155,11 @@ type limitedConn struct {
 
 func (c *limitedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
 
+// silenceError is the error of a handshake in which the peer has sent nothing.
+type silenceError struct{ error }
+
+func (e silenceError) Unwrap() error { return e.error }
+
 // tlsSide is tls.Client or tls.Server.
 type tlsSide func(net.Conn, *tls.Config) *tls.Conn
 
@@ -165,6 +170,9 @@ func handshake(ctx context.Context, raw net.Conn, side tlsSide, config *tls.Conf
 	limited := &limitedConn{Conn: raw, reader: io.LimitedReader{R: raw, N: maxHandshakeBytes}}
 	conn := side(limited, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
+		if limited.reader.N == maxHandshakeBytes {
+			err = silenceError{err}
+		}
 		return keyConn{}, err
 	}
 

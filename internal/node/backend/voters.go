@@ -2,7 +2,6 @@ package backend
 
 import (
 	"context"
-	"sync"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -14,16 +13,14 @@ func (b *Backend) GetPromotion(context.Context, api.Sender, api.None) (fleet.Pro
 	return b.Manager.PromotionReport(), nil
 }
 
-// TryVoter tells the leader which ports of another voter this voter reaches.
-// For the fleet port, an open session is enough, because either voter can use it.
-func (b *Backend) TryVoter(ctx context.Context, _ api.Sender, r api.MachineRef) (api.ReachedPorts, error) {
-	voter, _ := b.Manager.View().Member(r.ID)
-	var reached api.ReachedPorts
-	var dials sync.WaitGroup
-	dials.Go(func() { reached.FleetPort = b.Manager.Online(voter) || b.Manager.ReachesFleetPort(ctx, r.ID) })
-	dials.Go(func() { reached.RaftPort = b.Manager.ReachesRaftPort(ctx, r.ID) })
-	dials.Wait()
-	return reached, nil
+// TryVoter tells the leader which ports of a voter this machine reaches.
+func (b *Backend) TryVoter(ctx context.Context, _ api.Sender, r api.VoterTrial) (api.ReachedPorts, error) {
+	return b.Manager.TryVoter(ctx, r)
+}
+
+// WatchVoter answers once the fleet port that TryVoter has last reached takes no more connections.
+func (b *Backend) WatchVoter(ctx context.Context, _ api.Sender, _ api.None) (api.None, error) {
+	return api.None{}, b.Manager.AwaitClosedPort(ctx)
 }
 
 // GetRoster returns the voters, and the sender's own entry.

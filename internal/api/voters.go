@@ -1,0 +1,19 @@
+package api
+
+import "net/netip"
+
+// VoterTrial asks a member to try the ports of a voter.
+type VoterTrial struct {
+	ID string `json:"id"`
+	// Anew requires a new connection to the fleet port. Otherwise an open session counts.
+	Anew bool `json:"anew,omitzero"`
+}
+
+// ReachedPorts says which of a voter's two ports a member reaches.
+type ReachedPorts struct {
+	FleetPort bool `json:"fleet_port"`
+	RaftPort  bool `json:"raft_port"`
+	// OnlyAt is where the member has reached the fleet port, if the endpoint that the voter announces has failed.
+	// It is only set for VoterTrial.Anew, and never behind a proxy.
+	OnlyAt netip.AddrPort `json:"only_at,omitzero"`
+}
