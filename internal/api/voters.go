@@ -17,3 +17,16 @@ type ReachedPorts struct {
 	// It is only set for VoterTrial.Anew, and never behind a proxy.
 	OnlyAt netip.AddrPort `json:"only_at,omitzero"`
 }
+
+// DigestRequest asks a voter for the digest of its state at a revision.
+type DigestRequest struct {
+	Revision uint64 `json:"revision"`
+}
+
+// StateDigest identifies a voter's whole state. Revision is not the requested one if the voter has already passed that,
+// or has not reached it in time. Only the digests of one version can be compared.
+type StateDigest struct {
+	Revision uint64 `json:"revision"`
+	Version  string `json:"version"`
+	Digest   string `json:"digest"`
+}

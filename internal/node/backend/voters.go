@@ -23,6 +23,11 @@ func (b *Backend) WatchVoter(ctx context.Context, _ api.Sender, _ api.None) (api
 	return api.None{}, b.Manager.AwaitClosedPort(ctx)
 }
 
+// GetDigest returns a hash of this voter's state, for the leader to compare.
+func (b *Backend) GetDigest(ctx context.Context, _ api.Sender, r api.DigestRequest) (api.StateDigest, error) {
+	return b.Manager.Status().Replica.DigestAt(ctx, r.Revision)
+}
+
 // GetRoster returns the voters, and the sender's own entry.
 func (b *Backend) GetRoster(_ context.Context, from api.Sender, _ api.None) (wire.Roster, error) {
 	status := b.Manager.Status()

@@ -15,7 +15,7 @@ import (
 const (
 	learnerMay = `node fleet overview conditions audit promotion roster invites stale dial-back withdraw signers
 		machines report-facts`
-	voterMay = `output own-output full-machines full-audit copy-facts try-voter watch-voter
+	voterMay = `output own-output full-machines full-audit copy-facts try-voter watch-voter state-digest
 		joins approve reject clear-joins start-auto-approve stop-auto-approve
 		create-invite use-invite revoke-invite admit-learner promote demote remove hand-over set check-voter
 		check-voter-links remove-learners label label-signing set-secret remove-secret secrets fingerprints
