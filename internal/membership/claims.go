@@ -24,7 +24,9 @@ type VoterClaim struct {
 	Key      identity.PublicKey
 	Endpoint string
 	Epoch    uint64 // the epoch that a member reports, if that is higher than this machine's; otherwise 0
-	seen     time.Time
+	// Follows means that the member with that Epoch is no voter there. So it has only followed another's recovery.
+	Follows bool
+	seen    time.Time
 }
 
 // NoteClaim remembers a claim for five minutes.
@@ -36,6 +38,9 @@ func (m *Manager) NoteClaim(claim VoterClaim) {
 	claim.seen = time.Now()
 	if i := slices.IndexFunc(cache.claims, func(old VoterClaim) bool { return old.Key == claim.Key }); i >= 0 {
 		// A claim that discovery finds has no epoch. Keep the epoch that the same machine has named in its Hello.
+		if claim.Epoch == 0 {
+			claim.Follows = cache.claims[i].Follows
+		}
 		claim.Epoch = max(claim.Epoch, cache.claims[i].Epoch)
 		cache.claims[i] = claim
 		return
