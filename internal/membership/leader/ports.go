@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/membership"
 	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
 )
 
@@ -178,8 +179,7 @@ func (p *portTest) askVoters(ctx context.Context, testers []fleet.Member, voter 
 // askLearners asks one learner after another, until one reaches this only voter. That one becomes the watcher.
 func (p *portTest) askLearners(ctx context.Context, self fleet.Member) link {
 	result := link{to: self, fromAll: true}
-	learners := p.chooseLearners()
-	for _, learner := range learners {
+	for _, learner := range p.chooseLearners() {
 		failure := p.failed[learner.ID]
 		if !failure.repeats || time.Since(failure.at) >= learnerRest {
 			reached, err := p.askToTry(ctx, learner, api.VoterTrial{ID: self.ID, Anew: true})
@@ -202,12 +202,10 @@ func (p *portTest) askLearners(ctx context.Context, self fleet.Member) link {
 		result.forward = cmp.Or(result.forward, failure.forward)
 	}
 
-	switch {
-	case len(result.from) > 0:
+	p.silences++
+	if len(result.from) > 0 {
 		p.silences = 0
-		result.unreachable = p.unreachable(ctx, self, api.ReachedPorts{RaftPort: true}) // No machine needs that port.
-	case len(learners) > 0:
-		p.silences++
+		result.unreachable = []string{display.Word(self.Endpoints.Fleet)} // No machine needs the consensus port.
 	}
 	return result
 }
@@ -232,7 +230,7 @@ func (p *portTest) chooseLearners() (learners []fleet.Member) {
 	subnets := map[netip.Addr]netip.Prefix{} // by this voter's address; each lookup asks the kernel
 	for member := range p.manager.View().ReadMembers() {
 		session, err := p.manager.Session(member.ID)
-		if err != nil || member.ID == p.manager.Env.ID || !p.manager.Follows(*member) {
+		if err != nil || member.ID == p.manager.Env.ID {
 			continue
 		}
 

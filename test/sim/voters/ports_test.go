@@ -69,7 +69,8 @@ func TestAnotherLearnerTakesOverTheWatch(t *testing.T) {
 func TestOpenPortOfTheOnlyVoterGetsNoWarning(t *testing.T) {
 	firewall := func(s *sim.Sim, machines ...*sim.Machine) {
 		s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
-			return slices.ContainsFunc(machines, func(m *sim.Machine) bool { return m.Addr == from || m.Addr == to.Addr() })
+			isInvolved := func(m *sim.Machine) bool { return m.Addr == from || m.Addr == to.Addr() }
+			return slices.ContainsFunc(machines, isInvolved)
 		})
 	}
 	for name, event := range map[string]func(s *sim.Sim, voter, learner *sim.Machine){
@@ -107,9 +108,10 @@ func TestOpenPortOfTheOnlyVoterGetsNoWarning(t *testing.T) {
 // A learner may be on a metered link, and a TLS handshake costs as much as five idle minutes.
 func TestIdleLearnerOpensNoSessions(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		voter, learner := s.Pair()
+		voter := s.Founder()
+		learner := s.Start(sim.InvitedBy(voter))
 		time.Sleep(time.Minute)
-		const requests = `pace_requests_total{method="admin-op"}`
+		const requests = `pace_requests_total{verb="AdminOp"}`
 		before := learner.Metric(requests)
 		dials := s.TCP.Dials()
 		time.Sleep(10 * time.Minute)

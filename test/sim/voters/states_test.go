@@ -18,14 +18,15 @@ const differ = "voters-differ"
 func diverge(s *sim.Sim, leader, voter *sim.Machine) {
 	s.Helper()
 	s.Allow(differ)
-	_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.Audit{What: "the-real-change"}})
+	const stored, other = "plumless", "buckeroo" // They have the same CRC-32, so the entry stays valid.
+	_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.Audit{What: stored}})
 	s.Must(err)
 	s.Soon(sim.Agree(leader, voter))
 
 	voter.Stop()
 	disk := voter.Disk()
 	for name, content := range disk {
-		disk[name] = bytes.ReplaceAll(content, []byte("the-real-change"), []byte("the-lost-change"))
+		disk[name] = bytes.ReplaceAll(content, []byte(stored), []byte(other))
 	}
 	s.Soon(voter.SetDisk(disk).Start().LedBy(s.Leader(leader, voter)))
 }
