@@ -32,17 +32,6 @@ export function lastSeen(machine) {
   return machine.arrived ? 'unknown' : 'never';
 }
 
-export const timeLeft = (hold) => duration(hold.left_ms).replace(' ', ' more ');
-
-// withWait adds to a machine's state how long it has lasted, and its hold: "unhealthy; held for 40 more minutes".
-export function withWait(state, { configuration, configuration_ms: age, behind_ms: behind, hold }) {
-  const isHeld = configuration === 'held';
-  const lasted = age >= 60_000 && !(isHeld && hold?.left_ms) ? ` for ${duration(age)}` : '';
-  const left = hold?.left_ms ? ` for ${timeLeft(hold)}` : '';
-  const outdated = isHeld && behind >= 60_000 ? `; outdated for ${duration(behind)}` : '';
-  return state + lasted + (hold && !isHeld ? '; held' : '') + left + outdated;
-}
-
 export const describeHold = ({ login, reason }) => `${reason ?? 'no reason given'} (${login ?? 'an operator'})`;
 
 export const platform = (text = '') =>

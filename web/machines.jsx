@@ -1,26 +1,18 @@
 // Machines: the searchable list.
 import { useMemo } from 'preact/hooks';
-import { capital, duration, number, withWait } from './format.js';
+import { capital, duration, number } from './format.js';
 import { Icon, MachineLink } from './parts.jsx';
-import { behindStates, isTroubled, pageSize, setFilter, showMachines, store } from './store.js';
+import { behindStates, pageSize, setFilter, showMachines, store } from './store.js';
 
 const maxRows = 400; // the node lists no more at once
-const states = ['online', 'offline', 'up to date', 'behind', ...behindStates];
 const columns = ['Name', 'Mode', 'Status', 'Push', 'Configuration', 'System', 'Version', 'Labels'];
-const icons = {
-  failed: 'bad', outdated: 'clock', deferred: 'clock', 'needs reboot': 'clock', applying: 'half', held: 'pause',
-};
-
-function describeConfiguration({ configuration, deferral, reboot_deferred: rebootsLater }) {
-  if (deferral) return `${configuration}, deferred`;
-  if (rebootsLater) return 'waiting to reboot';
-  return configuration ?? store.fleet.unconfigured;
-}
+// The icons of the states that are no problem.
+const icons = { outdated: 'clock', deferred: 'clock', applying: 'half', held: 'pause' };
 
 function Row({ machine }) {
-  const icon = isTroubled(machine) ? 'bad' : icons[machine.configuration];
+  const { text, tone } = machine.state;
+  const icon = tone ?? icons[machine.configuration];
   const away = machine.status === 'offline' && machine.heard_ms >= 60_000;
-  const [state, hold] = withWait(describeConfiguration(machine), machine).split('; ');
   return useMemo(() => (
     <tr>
       <th scope="row"><MachineLink machine={machine} /></th>
@@ -30,10 +22,7 @@ function Row({ machine }) {
         {away && <small class="muted"> for {duration(machine.heard_ms, true)}</small>}
       </td>
       <td class="push muted">{machine.push && `#${machine.push}`}</td>
-      <td class={`config ${icon ?? 'muted'}`}>
-        {icon && <Icon name={icon} />}{capital(state)}
-        {hold && <small class="warn"> {hold}</small>}
-      </td>
+      <td class={`config ${icon ?? 'muted'}`}>{icon && <Icon name={icon} />}{capital(text)}</td>
       <td class="system muted">{machine.system}</td>
       <td class="version muted">{machine.version}</td>
       <td class="labels muted">{machine.labels.map((label) => <><span>{label}</span> </>)}</td>
@@ -43,6 +32,7 @@ function Row({ machine }) {
 
 export function Machines() {
   const { fleet: { summary, labels }, list: { machines, total }, filter } = store;
+  const states = ['online', 'offline', 'up to date', 'behind', ...behindStates()];
   const labelOptions = useMemo(
     () => labels.map((label) => <option key={label} value={label}>{label}</option>), [labels]);
   const bind = (field) => ({ value: filter[field], onInput: (event) => setFilter({ [field]: event.target.value }) });

@@ -1,18 +1,10 @@
 // Rollout: how many machines have their target, and which changes are on their way.
 import { count, describeHold, names, number, sentence } from './format.js';
 import { Action, Command, Icon, Reason, Section } from './parts.jsx';
-import { describeSelector, showMachines, store, troubledStates } from './store.js';
+import { describeSelector, showMachines, store } from './store.js';
 
-const colours = {
-  'up to date': 'good',
-  failed: 'bad',
-  ...Object.fromEntries(troubledStates.map((state) => [state, 'bad'])),
-  'needs reboot': 'warn',
-  applying: 'accent',
-  held: 'warn',
-  deferred: '',
-  outdated: '',
-};
+// The colours of the states that are no problem.
+const colours = { 'up to date': 'good', applying: 'accent' };
 
 const maxSites = 3;
 const maxChanges = 5;
@@ -105,19 +97,23 @@ function Changes() {
   );
 }
 
+const Pause = () => <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>;
+
 function Progress() {
-  const { rollout, paused, summary } = store.fleet;
+  const { rollout, paused, summary, states, caveat, lacksResults } = store.fleet;
   const sizeOf = (state) => summary.configuration?.[state] ?? 0;
   const parts = [];
   let total = 0;
-  for (const [state, colour] of Object.entries(colours)) {
+  for (const { text: state, tone } of states) {
+    if (state === 'skipped') continue; // Targets counts the machines that no push selects.
+    const colour = tone ?? colours[state];
     const size = sizeOf(state);
     const machines = state === 'held' ? summary.held?.count : size; // a held machine may also be unhealthy
     if (machines) parts.push({ state, colour, size, machines, start: total });
     total += size;
   }
   const current = sizeOf('up to date');
-  if (store.fleet.unconfigured === 'unknown') return <p class="card nothing">Unknown until the leader answers.</p>;
+  if (lacksResults) return <p class="card nothing">Unknown until the leader answers.</p>;
   if (!paused && !rollout && total === 0) {
     return (
       <div class="card padded">
@@ -130,7 +126,10 @@ function Progress() {
     const who = total === summary.machines ? 'All machines' : 'All configured machines';
     return (
       <div class="card rollout">
-        <p id="done" class="row"><Icon name="good" /> {who} are up to date.</p>
+        <p id="done" class="done">
+          <Icon name={caveat ? 'warn' : 'good'} /> {who} are up to date{caveat && `, ${caveat}`}.
+        </p>
+        <Pause />
         {rollout && <Targets />}
       </div>
     );
@@ -153,9 +152,7 @@ function Progress() {
           </li>
         ))}
       </ul>
-      {paused
-        ? <p class="small warn"><strong>Paused.</strong></p>
-        : <p><Action name="pause" done="The rollout is paused.">Pause</Action></p>}
+      {paused ? <p class="small warn"><strong>Paused.</strong></p> : <Pause />}
       {rollout && <Targets />}
       <Changes />
       <Reasons title="Deferred" waits={summary.deferred} />

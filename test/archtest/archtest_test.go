@@ -28,7 +28,7 @@ var layers = []string{
 	"machine/config", "machine/host", "machine/statedir", "machine/facts",
 	"bundle/list", "bundle/templates", "bundle/cut", "bundle/paceyaml", "bundle/pack", "bundle/render",
 	"queue", "planner/downloads", "planner",
-	"api/socket", "api", "api/conditions", "api/metrics", "api/client", "api/server",
+	"api/socket", "api", "api/conditions", "api/describe", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
 	"provision/certs", "provision/agent", "provision/helper", "provision",
 	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",

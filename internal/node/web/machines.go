@@ -7,26 +7,67 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
+	"pace-node/internal/api/describe"
+	"pace-node/internal/formation"
+	"pace-node/internal/planner"
 	"pace-node/internal/util/slicesx"
 )
 
-// serveMachines answers with an api.Listing. Every local account may read it.
+// machineList is the part of an api.Listing that the page shows.
+type machineList struct {
+	Leader  *api.Machine       `json:"leader"`
+	Members []describedMachine `json:"members"`
+	Total   int                `json:"total"` // of all selected machines, if only the first were requested
+	Labels  []string           `json:"labels,omitempty"`
+}
+
+// describedMachine has the words and the actions that the page shows for a machine. The page derives none itself.
+type describedMachine struct {
+	api.MemberStatus
+	describe.Machine
+}
+
+// serveMachines answers with a machineList. Every local account may read it.
 // ?id= names machines, ?filter= selects them, and ?search= narrows the result; see api.MachineQuery.
 // ?first=10 lists at most ten machines. Together with ?first=, ?labels adds the fleet's labels.
 func (p *Page) serveMachines(w http.ResponseWriter, r *http.Request) {
 	form := r.URL.Query()
 	first, _ := strconv.Atoi(form.Get("first"))
-	p.serveList(w, r, api.ListMachines.With(api.MachineQuery{
+	list, err := p.list(r.Context(), api.ListMachines, api.MachineQuery{
 		Names: form["id"], Filters: form["filter"], Search: form.Get("search"),
 		First: first, Labels: form.Has("labels"),
-	}))
+	})
+	if err != nil {
+		fail(w, http.StatusServiceUnavailable, err)
+		return
+	}
+
+	// A learner stores no results of attempts, so it needs the leader's answer.
+	lacksResults := list.View.Mode == formation.Learner && (list.Leader == nil || list.Source != list.Leader.ID)
+	out := machineList{Leader: list.Leader, Labels: list.Labels, Members: []describedMachine{}}
+	for _, m := range list.Members {
+		described := describe.All(&m)
+		if lacksResults && m.Configuration == planner.Unconfigured {
+			described.State.Text = "unknown"
+		}
+		out.Members = append(out.Members, describedMachine{m, described})
+	}
+	if list.Summary != nil {
+		out.Total = list.Summary.Machines
+	}
+	writeJSON(w, out)
 }
 
 // serveFacts answers with an api.Listing that has the facts of the machine ?id=.
 // Its route requires a signed-in user. Some facts are the output of a script, which only administrators may read.
 func (p *Page) serveFacts(w http.ResponseWriter, r *http.Request) {
 	query := api.MachineQuery{Names: []string{r.FormValue("id")}, Facts: []string{api.AllFacts}}
-	p.serveList(w, r, api.ListFullMachines.With(query))
+	list, err := p.list(r.Context(), api.ListFullMachines, query)
+	if err != nil {
+		fail(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	writeJSON(w, list)
 }
 
 // serveRemoval answers with the warnings that the user must read before removing the machine ?id=.
@@ -63,17 +104,14 @@ func (p *Page) removalWarnings(ctx context.Context, id string) ([]string, error)
 	return warnings, nil
 }
 
-// serveList sends request to the node, and answers with the node's JSON unchanged.
-func (p *Page) serveList(w http.ResponseWriter, r *http.Request, request api.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
+// list asks the node for one part of a list of machines.
+func (p *Page) list(
+	ctx context.Context, op api.Op[api.MachineQuery, api.Listing], query api.MachineQuery,
+) (api.Listing, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
 	p.listing.Lock() // Many open browser tabs must not make the node build many lists at once.
-	list, err := p.cfg.Node(ctx, request)
-	p.listing.Unlock()
-	if err != nil {
-		fail(w, http.StatusServiceUnavailable, err)
-		return
-	}
-	w.Write(list)
+	defer p.listing.Unlock()
+	return op.Call(ctx, p.cfg.Node, query)
 }

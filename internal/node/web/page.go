@@ -3,7 +3,7 @@
 // Every account on this machine may read the fleet's status, the queue and the list of machines.
 // A change needs a session. So does reading a machine's details, facts, output or history.
 // A session starts with the one-time link from `pacectl dashboard`.
-// The page decides nothing: it requests the same operations as pacectl.
+// The page decides nothing: it requests the same operations as pacectl, and shows the words of package describe.
 //
 // `make page` builds the files in assets from the repository's web directory.
 package web

@@ -88,6 +88,29 @@ func Span(d time.Duration) string {
 	return fmt.Sprintf("%d%c%d%c", amounts[0], units[0], amounts[1], units[1])
 }
 
+// Duration rounds d down to one unit: "3 days". Below two days, it uses hours: "47 hours".
+func Duration(d time.Duration) string {
+	d = max(d, 0)
+	switch {
+	case d < time.Minute:
+		return Plural(int(d.Seconds()), "second", "seconds")
+	case d < time.Hour:
+		return Plural(int(d.Minutes()), "minute", "minutes")
+	case d < 48*time.Hour:
+		return Plural(int(d.Hours()), "hour", "hours")
+	default:
+		return Plural(int(d.Hours()/24), "day", "days")
+	}
+}
+
+// WithLastLine adds what a script printed last to the text about that script, if both are known.
+func WithLastLine(text, line string) string {
+	if text == "" || line == "" {
+		return text
+	}
+	return text + ". Last line: “" + line + "”"
+}
+
 // Date formats a time to the minute, such as "2026-12-24 14:02 UTC". It uses UTC, because the text may be read in
 // another time zone.
 func Date(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

@@ -1,0 +1,116 @@
+// Package describe puts a machine's status into words, and says what an operator can do about it.
+// pacectl and the web page both show its results, so they cannot disagree.
+package describe
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/planner"
+	"pace-node/internal/util/display"
+)
+
+// Tone says how bad something is.
+type Tone string
+
+// The tones. A terminal shows Warn in yellow, and Bad in red.
+const (
+	Normal Tone = ""
+	Warn   Tone = "warn"
+	Bad    Tone = "bad"
+)
+
+// Words is a short text with its tone. The text may come from another machine, so escape it before it is shown.
+type Words struct {
+	Text string `json:"text"`
+	Tone Tone   `json:"tone,omitempty"`
+}
+
+// Configuration returns the name of a state.
+func Configuration(state planner.State) Words {
+	if state == planner.NeedsReboot { // Usually the machine reboots by itself.
+		return Words{state.String(), Warn}
+	}
+	if state.NeedsAttention() {
+		return Words{state.String(), Bad}
+	}
+	return Words{Text: cmp.Or(state.String(), "none")}
+}
+
+// State returns a machine's state with its age and its hold, such as "unhealthy; held for 40 more minutes".
+// m.Configuration is that state, and m.ConfigurationMS is its age. A machine can have a hold in any state, not only in
+// the state Held.
+func State(m *api.MemberStatus) Words {
+	state := Configuration(m.Configuration)
+	holdEnds := m.Hold != nil && m.Hold.LeftMS > 0
+	showsTimeLeft := m.Configuration == planner.Held && holdEnds // The time that is left replaces the state's age.
+	if m.ConfigurationMS >= time.Minute.Milliseconds() && !showsTimeLeft {
+		state.Text += " for " + display.Duration(api.Millis(m.ConfigurationMS))
+	}
+
+	if m.Hold != nil && m.Configuration != planner.Held {
+		state.Text += "; held"
+	}
+	if holdEnds {
+		state.Text += " for " + timeLeft(m.Hold)
+	}
+	if m.Configuration == planner.Held && m.BehindMS >= time.Minute.Milliseconds() {
+		state.Text = "outdated for " + display.Duration(api.Millis(m.BehindMS)) + "; " + state.Text
+	}
+
+	if m.Drift != "" && m.Configuration == planner.UpToDate {
+		state = Words{state.Text + ", but drifted", Warn}
+	} else if m.Drift != "" {
+		state.Text = "drifted; " + state.Text
+	}
+
+	// A new name is no warning with a command, because the machine may have taken another's name.
+	if m.Configuration == planner.UpToDate && m.Drift == "" && m.AppliedName != "" {
+		state = Words{state.Text + ", but renamed", Warn}
+	}
+	if m.LabelMismatch != nil {
+		state.Text += "; labels differ"
+	}
+	return state
+}
+
+// timeLeft returns a text such as "40 more minutes".
+func timeLeft(hold *api.HoldStatus) string {
+	return strings.Replace(display.Duration(api.Millis(hold.LeftMS)), " ", " more ", 1)
+}
+
+// Cause says why m is not up to date, for example with the error of its apply script. It may return "".
+func Cause(m *api.MemberStatus) string {
+	why := display.WithLastLine(m.ConfigurationError, m.LastLine)
+	if m.Deferral != "" { // Deferral is set only for a deferred machine that shows another state.
+		why += ". It is also deferred: " + m.Deferral
+	}
+	return why
+}
+
+// Hold says who holds a machine, where and why. It returns "" if nobody does.
+func Hold(m *api.MemberStatus) string {
+	if m.Hold == nil {
+		return ""
+	}
+
+	text := "by " + cmp.Or(m.Hold.Login, "an operator")
+	if m.Hold.Local {
+		text += " on the machine itself"
+	}
+	return strings.TrimSuffix(text+": "+m.Hold.Reason, ": ") // The reason may be empty.
+}
+
+// Caveat is what must follow "all machines are up to date" if State has a warning for some of them. It may return "".
+func Caveat(status *api.FleetStatus) string {
+	switch {
+	case conditions.LabelsDiffer.In(status.Conditions):
+		return "but labels differ"
+	case conditions.FilesDrifted.In(status.Conditions):
+		return "but files have drifted"
+	}
+	return ""
+}
