@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/redact"
 )
 
@@ -36,7 +36,7 @@ func (s *Service) describeCommand(number int64, c signed.Command, signer string)
 		hasOddCharacters := signed.OneLine(word) != word // such as a tab or a line break
 		needsQuotes := word == "" || hasOddCharacters || strings.ContainsAny(word, ` "`)
 		if needsQuotes {
-			words[i] = strconv.Quote(words[i])
+			words[i] = display.InQuotes(words[i])
 		}
 	}
 

@@ -9,6 +9,8 @@ import (
 	"unicode"
 
 	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/util/display"
 )
 
 // Key is an operator's public SSH key.
@@ -72,6 +74,6 @@ func IndexKey(keys []Key, fingerprint string) int {
 
 // OneLine replaces each run of spaces and unprintable characters with one space.
 func OneLine(s string) string {
-	words := strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
-	return strings.ToValidUTF8(strings.Join(words, " "), "")
+	s = display.Replace(strings.ToValidUTF8(s, ""), unicode.IsPrint, func(string) string { return " " })
+	return strings.Join(strings.Fields(s), " ")
 }

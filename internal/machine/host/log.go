@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"golang.org/x/term"
 
+	"pace-node/internal/util/display"
 	"pace-node/internal/util/redact"
 	"pace-node/internal/util/slicesx"
 )
@@ -135,19 +135,7 @@ func (h textHandler) field(a slog.Attr) Field {
 }
 
 // escape replaces control characters, invisible characters and invalid UTF-8 by Go escapes.
-func escape(s string) string {
-	var b strings.Builder
-	for len(s) > 0 {
-		r, size := utf8.DecodeRuneInString(s)
-		char := s[:size]
-		if r == utf8.RuneError || !strconv.IsPrint(r) {
-			char = strings.Trim(strconv.Quote(char), `"`)
-		}
-		b.WriteString(char)
-		s = s[size:]
-	}
-	return b.String()
-}
+func escape(s string) string { return display.Replace(s, strconv.IsPrint, display.GoEscape) }
 
 // The ANSI codes of the colours.
 const (

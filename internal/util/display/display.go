@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 )
 
-// Sentence makes text safe for a terminal or a log line. It escapes control characters, invisible characters and
-// invalid UTF-8, and nothing else. Calling it twice changes nothing. The result is not safe in a shell command.
+// Sentence makes text safe for a terminal or a log line. It escapes control characters, invalid UTF-8 and the
+// invisible characters that Replace does not keep.
+// Calling it twice changes nothing. The result is not safe in a shell command.
 func Sentence(s string) string { return escape(s, unicode.IsPrint) }
 
 // Word makes text one word that is safe in a terminal and in any shell. Empty text becomes "-".
@@ -31,21 +31,13 @@ func Word(s string) string {
 
 // escape replaces each invalid byte, and each character that is not safe, with \xNN or \uNNNN.
 func escape(s string, safe func(rune) bool) string {
-	var b strings.Builder
-	for len(s) > 0 {
-		r, size := utf8.DecodeRuneInString(s)
-		invalid := r == utf8.RuneError && size == 1
-		switch {
-		case !invalid && safe(r) && !looksBlank(r):
-			b.WriteRune(r)
-		case size == 1:
-			fmt.Fprintf(&b, `\x%02x`, s[0])
-		default:
-			fmt.Fprintf(&b, `\u%04x`, r)
+	return Replace(s, func(r rune) bool { return safe(r) && !looksBlank(r) }, func(char string) string {
+		if len(char) == 1 {
+			return fmt.Sprintf(`\x%02x`, char[0])
 		}
-		s = s[size:]
-	}
-	return b.String()
+		r, _ := utf8.DecodeRuneInString(char)
+		return fmt.Sprintf(`\u%04x`, r)
+	})
 }
 
 // looksBlank reports whether r is a letter or a symbol that a terminal shows as empty space.
@@ -62,7 +54,7 @@ func Quote(text string) string {
 	if len(text) > most {
 		text = text[:most] + "..."
 	}
-	return Sentence(strconv.Quote(text))
+	return Sentence(InQuotes(text))
 }
 
 var pasteable = regexp.MustCompile(`^[\w.:/@,+\[\]][\w.:/@,+\[\]=-]*$`)
