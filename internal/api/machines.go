@@ -57,7 +57,7 @@ type MachineQuery struct {
 // Listing is one part of a list of machines, sorted by id. It answers a MachineQuery.
 type Listing struct {
 	FleetID string         `json:"cluster"`
-	Leader  *Machine       `json:"leader"` // null during an election
+	Leader  *Machine       `json:"leader"` // null if no leader is heard
 	View    View           `json:"view"`   // how current the information is
 	Members []MemberStatus `json:"members"`
 

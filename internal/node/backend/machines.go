@@ -74,7 +74,7 @@ func (b *Backend) listMachines(
 	}
 
 	status := b.Manager.Status()
-	list := api.Listing{FleetID: status.Fleet.FleetID(), Leader: leaderOf(status)}
+	list := api.Listing{FleetID: status.Fleet.FleetID(), Leader: b.leaderOf(status)}
 	list.View = b.Manager.Describe()
 	// fromLeader asks the leader only for this machine's own administrator, whom from.Local marks.
 	// With query.Own, the caller wants this machine's view, so clear that mark.
