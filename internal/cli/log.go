@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -122,7 +123,7 @@ func logCmd(s *session.Session) *cobra.Command {
 			when = func(at time.Time) string { return at.Format(time.DateTime) }
 		}
 		signers := signing.FetchNames(s, f)
-		return s.UI.Print(log, func(t *ui.Text) { printLog(t, log.Entries, signers, when) })
+		return s.UI.Print(log, func(t *ui.Text) { printLog(t, withIDs(log), signers, when) })
 	}
 	return cmd
 }
@@ -167,6 +168,28 @@ func lacksEntriesSince(entries []api.AuditEntry, start time.Time) bool {
 func isAbout(e api.AuditEntry, word string) bool {
 	named := func(m fleet.AuditMachine) bool { return selector.RefersTo(word, m.ID, m.Name) }
 	return selector.RefersTo(word, e.Subject, e.Name) || slices.ContainsFunc(e.Machines, named)
+}
+
+// withIDs returns the entries for display. The start of the id follows each name that does not select its machine.
+func withIDs(log *api.AuditList) []api.AuditEntry {
+	needsID := map[string]bool{}
+	for _, id := range slices.Concat(log.NonMembers, log.Namesakes) {
+		needsID[id] = true
+	}
+	title := func(id, name string) string {
+		if name == "" || !needsID[id] {
+			return name
+		}
+		return fmt.Sprintf("%s (%.*s)", name, selector.MinPrefix, id)
+	}
+
+	return slicesx.Map(log.Entries, func(e api.AuditEntry) api.AuditEntry {
+		e.Name = title(e.Subject, e.Name)
+		e.Machines = slicesx.Map(e.Machines, func(m fleet.AuditMachine) fleet.AuditMachine {
+			return fleet.AuditMachine{ID: m.ID, Name: title(m.ID, m.Name)}
+		})
+		return e
+	})
 }
 
 func printLog(t *ui.Text, entries []api.AuditEntry, signers signing.Names, when func(time.Time) string) {

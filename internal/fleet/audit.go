@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 )
 
@@ -107,6 +108,17 @@ type AuditMachine struct {
 
 // Text returns the entry's detail, unshortened if the entry still has that.
 func (e *AuditEntry) Text() string { return cmp.Or(e.Full, e.Detail) }
+
+// RejectionDetail returns the Detail of an ActionReject. It has the name, because the machine never gets a record.
+func RejectionDetail(key identity.PublicKey, name string) string {
+	return strings.TrimSpace(key.String() + " " + name)
+}
+
+// Rejected splits the Detail of an ActionReject. name is empty in an old entry.
+func (e *AuditEntry) Rejected() (key, name string) {
+	key, name, _ = strings.Cut(e.Detail, " ")
+	return key, name
+}
 
 // NewMachines returns the machines that the latest request has added to the entry. For example, one batch of a run
 // names alder and birch, and the next batch names cedar. Machines then has all three, and NewMachines returns cedar.

@@ -45,7 +45,31 @@ func (b *Backend) GetFullAudit(ctx context.Context, from api.Sender, _ api.None)
 	for _, e := range status.Fleet.Audit() {
 		out.Entries = append(out.Entries, describeEntry(e, status.Fleet, removed))
 	}
+	addAmbiguous(&out, status.Fleet)
 	return out, nil
+}
+
+// addAmbiguous lists the machines of the entries whose name does not select them.
+func addAmbiguous(list *api.AuditList, state *fleet.View) {
+	seen := map[string]bool{"": true}
+	add := func(id string) {
+		if seen[id] {
+			return
+		}
+		seen[id] = true
+		if member, isMember := state.Member(id); !isMember {
+			list.NonMembers = append(list.NonMembers, id)
+		} else if state.IsSharedName(member.Name) {
+			list.Namesakes = append(list.Namesakes, id)
+		}
+	}
+
+	for _, entry := range list.Entries {
+		add(entry.Subject)
+		for _, m := range entry.Machines {
+			add(m.ID)
+		}
+	}
 }
 
 // describeEntry converts an entry of the history, and adds the names of its machines. removed is from removedNames.
@@ -56,6 +80,11 @@ func describeEntry(e fleet.AuditEntry, state *fleet.View, removed map[string]str
 	actor.Name = cmp.Or(actor.Name, removed[key.MachineID()])
 	subject, _ := state.Member(e.Subject)
 	subject.Name = cmp.Or(subject.Name, removed[e.Subject])
+	if e.What == fleet.ActionReject {
+		var name string
+		e.Detail, name = e.Rejected()
+		subject.Name = cmp.Or(name, subject.Name)
+	}
 
 	e.Machines = slices.Clone(e.Machines) // The original belongs to the state, which is read-only.
 	for i, m := range e.Machines {
