@@ -1,6 +1,6 @@
 // Activity: the fleet's audit log in words.
 import { useState } from 'preact/hooks';
-import { ago, capital, nameOf } from './format.js';
+import { ago, capital } from './format.js';
 import { MachineLink, Section } from './parts.jsx';
 import { describeSelector, store } from './store.js';
 
@@ -35,12 +35,24 @@ const withNames = (detail) => detail.replace(/\b[0-9a-f]{32}\b/g, (id) => descri
 // isDiff recognizes "pacectl diff". No command can pose as one, because the node would quote its bracket.
 const isDiff = (detail) => detail.startsWith('(only a diff ');
 
+// Who names a machine with the start of its id, because a name may pass to another machine.
+function Who({ id, name, isMember = !store.fleet.nonMembers.has(id) }) {
+  const start = <code class="muted" title={id}>{id.slice(0, 8)}</code>;
+  if (!name) return start;
+  return <>{isMember ? <MachineLink machine={{ id, name }} /> : <span class="name">{name}</span>} {start}</>;
+}
+
+function Several({ count, machines }) {
+  const shown = machines.slice(0, 3).map((machine, i) => <>{i > 0 && ', '}<Who {...machine} /></>);
+  const more = count > shown.length && `, and ${count - shown.length} more`;
+  return <>Each of <b>{count} machines</b>{shown.length > 0 && <> ({shown}{more})</>}</>;
+}
+
 // describe returns an audit entry in words, or null if it changes nothing or another entry says the same.
 function describe({ did, detail = '', subject = '', name, count = 1, machines = [] }) {
-  const machine = name && { id: subject, name }; // the node names only members
-  const formerName = machines[0]?.name || (['approve', 'approve-auto'].includes(did) && detail);
-  const one = machine ? <MachineLink machine={machine} /> : <b>{formerName || subject.slice(0, 8)}</b>;
-  const who = count > 1 ? <>Each of <b>{count} machines</b></> : one;
+  const approvedAs = ['approve', 'approve-auto'].includes(did) && detail;
+  const one = <Who id={subject} name={name || approvedAs} />;
+  const who = count > 1 ? <Several count={count} machines={machines} /> : one;
   if (aboutMachine[did]) return <>{who} {aboutMachine[did]}</>;
   switch (did) {
     case 'role': return <>{who} changed its role: {detail}</>;
@@ -102,7 +114,7 @@ export function Activity() {
   const { audit, joins, now } = store.fleet;
   const asked = joins.slice(0, 3).map((join) => ({
     at: now - join.age_ms,
-    text: <><span class="name">{nameOf(join)}</span> asked to join</>,
+    text: <><Who id={join.id} name={join.name} isMember={false} /> asked to join</>,
   }));
   return <Section id="activity" title="Activity"><Timeline events={[...auditEvents(audit), ...asked]} /></Section>;
 }

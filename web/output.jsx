@@ -1,7 +1,7 @@
 // What a machine's scripts have printed. Only a person who is signed in can read it.
 import { useMemo } from 'preact/hooks';
 import { capital, count, sentence } from './format.js';
-import { loadMachineDetails, store } from './store.js';
+import { followMachine, store } from './store.js';
 
 const titles = { 'previous-apply': 'apply of the previous bundle', 'latest-check': 'the latest check' };
 
@@ -44,16 +44,20 @@ export function Output() {
     return (
       <section id="output">
         <h3>Output, history and facts</h3>
-        <p class="small muted">Only administrators can read them. To sign in, run <code>pacectl dashboard</code>.</p>
+        <p class="small muted">
+          {store.signedOut || 'Only administrators can read them.'} To sign in, run <code>pacectl dashboard</code>.
+        </p>
       </section>
     );
   }
-  if (!output?.attempt && !(output?.error && fleet.rollout)) return null;
+  if (!output?.attempt && !output?.ended && !(output?.error && fleet.rollout)) return null;
   return (
     <section id="output">
       <h3>Output</h3>
       <Attempt output={output} />
-      <p><button name="reload-output" class="plain small accent" onClick={loadMachineDetails}>Check for newer output</button></p>
+      <p>
+        <button name="reload-output" class="plain small accent" onClick={followMachine}>Check for newer output</button>
+      </p>
     </section>
   );
 }

@@ -4,25 +4,18 @@ import { useMemo } from 'preact/hooks';
 import { Activity } from './activity.jsx';
 import { Approve } from './approve.jsx';
 import { Attention, attentionItems } from './attention.jsx';
-import { count, duration, nameOf, number } from './format.js';
+import { count, nameOf, number } from './format.js';
 import { History } from './history.jsx';
 import { Machines } from './machines.jsx';
 import { Panel } from './panel.jsx';
-import { Message } from './parts.jsx';
+import { Message, NoConnection } from './parts.jsx';
 import { Queue } from './queue.jsx';
 import { Rollout } from './rollout.jsx';
-import { followAddress, machineWith, refresh, signOut, store } from './store.js';
+import { canChange, followAddress, machineWith, refresh, signOut, store } from './store.js';
 
 function Verdict({ items }) {
-  const { node, leader, verdict, summary } = store.fleet;
-  if (store.lost) {
-    return (
-      <p id="lost" class="bad">
-        <strong>No connection to {node.name} for {duration(Date.now() - store.updated)}.</strong>{' '}
-        This is how things were then.
-      </p>
-    );
-  }
+  const { leader, verdict, summary } = store.fleet;
+  if (store.lost) return <p id="lost" class="bad"><NoConnection /> This is how things were then.</p>;
   const needs = items.length > 0 && `${count(items.length, 'thing needs', 'things need')} your attention.`;
   if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
   if (verdict.level === 'critical') return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
@@ -38,20 +31,24 @@ function Verdict({ items }) {
 function Session() {
   const { node, leader } = store.fleet;
   if (store.lost) return <p class="small muted">Reconnecting. Check your ssh tunnel, if you use one.</p>;
-  if (!store.sessionEnds || node.mode === 'learner') {
-    const voter = leader ? nameOf(leader) : 'a voter';
-    const where = node.mode === 'learner' ? voter : node.name;
-    if (store.signInError) return <p id="refused" class="small bad" role="alert">{store.signInError}</p>;
-    return (
-      <p id="view-only" class="small muted">
-        View only. To make changes, run <code>pacectl dashboard</code> on {where}.
-      </p>
-    );
+  const signOutButton = store.sessionEnds > 0
+    && <button name="sign-out" class="quiet" onClick={signOut}>Sign out</button>;
+  if (canChange()) {
+    const ends = new Date(store.sessionEnds).toTimeString().slice(0, 5);
+    return <p class="row small muted">You can make changes until {ends} {signOutButton}</p>;
   }
-  const ends = new Date(store.sessionEnds).toTimeString().slice(0, 5);
+  if (store.signInError) {
+    return <p id="refused" class="row small bad" role="alert">{store.signInError} {signOutButton}</p>;
+  }
+  const voter = leader ? nameOf(leader) : 'a voter';
+  const where = node.mode === 'learner' ? voter : node.name;
   return (
-    <p class="row small muted">
-      You can make changes until {ends} <button name="sign-out" class="quiet" onClick={signOut}>Sign out</button>
+    <p id="view-only" class="row small muted">
+      <span>
+        {store.signedOut ? <strong id="signed-out" class="warn" role="alert">{store.signedOut}</strong> : 'View only.'}
+        {' '}To make changes, run <code>pacectl dashboard</code> on {where}.
+      </span>
+      {signOutButton}
     </p>
   );
 }

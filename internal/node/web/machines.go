@@ -58,18 +58,6 @@ func (p *Page) serveMachines(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, out)
 }
 
-// serveFacts answers with an api.Listing that has the facts of the machine ?id=.
-// Its route requires a signed-in user. Some facts are the output of a script, which only administrators may read.
-func (p *Page) serveFacts(w http.ResponseWriter, r *http.Request) {
-	query := api.MachineQuery{Names: []string{r.FormValue("id")}, Facts: []string{api.AllFacts}}
-	list, err := p.list(r.Context(), api.ListFullMachines, query)
-	if err != nil {
-		fail(w, http.StatusServiceUnavailable, err)
-		return
-	}
-	writeJSON(w, list)
-}
-
 // serveRemoval answers with the warnings that the user must read before removing the machine ?id=.
 func (p *Page) serveRemoval(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readTimeout)

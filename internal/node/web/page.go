@@ -16,10 +16,13 @@ import (
 	"net/http"
 	"sync"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/util/display"
 )
 
 //go:embed assets
@@ -71,9 +74,7 @@ func New(cfg Config) *Page {
 	p.mux.HandleFunc("GET /api/state", p.serveState)
 	p.mux.HandleFunc("GET /api/machines", p.serveMachines)
 	p.mux.HandleFunc("GET /api/machine", p.signedIn(p.serveMachine))
-	p.mux.HandleFunc("GET /api/facts", p.signedIn(p.serveFacts))
 	p.mux.HandleFunc("GET /api/output", p.signedIn(p.serveOutput))
-	p.mux.HandleFunc("GET /api/history", p.signedIn(p.serveHistory))
 	p.mux.HandleFunc("GET /api/removal", p.signedIn(p.serveRemoval))
 	p.mux.HandleFunc("POST /api/session", p.signIn)
 	p.mux.HandleFunc("DELETE /api/session", p.signOut)
@@ -102,6 +103,11 @@ func asset(name, contentType string) http.HandlerFunc {
 
 // fail answers with {"error": …, "hint": …}.
 func fail(w http.ResponseWriter, status int, err error) {
+	w.WriteHeader(status)
+	writeJSON(w, errorDocument(err))
+}
+
+func errorDocument(err error) map[string]string {
 	text := err.Error()
 	hint := ""
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
@@ -112,12 +118,21 @@ func fail(w http.ResponseWriter, status int, err error) {
 			hint = "try again in a few seconds"
 		}
 	}
-
-	w.WriteHeader(status)
-	writeJSON(w, map[string]string{"error": text, "hint": hint})
+	return map[string]string{"error": text, "hint": hint}
 }
 
 // writeJSON sends document as the body of the answer. That fails only if the browser has gone.
-func writeJSON(w http.ResponseWriter, document any) {
-	_ = json.NewEncoder(w).Encode(document)
+func writeJSON(w http.ResponseWriter, document any) { w.Write(encode(document)) }
+
+// encode returns a document as one line of JSON for the browser.
+func encode(document any) []byte {
+	line, _ := json.Marshal(document) // Every type of document can be encoded.
+	return append(markInvisible(line), '\n')
+}
+
+// markInvisible replaces the invisible characters in JSON, because they could make one machine's name look like
+// another's, or reverse a text.
+func markInvisible(document []byte) []byte {
+	isVisible := func(r rune) bool { return r < utf8.RuneSelf || !unicode.Is(unicode.Cf, r) }
+	return []byte(display.Replace(string(document), isVisible, func(string) string { return "\ufffd" }))
 }

@@ -70,7 +70,6 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		unused, _ := p.Ticket()
 		call(t, p, "GET /api/machine?id=a", "", http.StatusUnauthorized)
 		call(t, p, "GET /api/output?id=a", "", http.StatusUnauthorized)
-		call(t, p, "GET /api/history?id=a", "", http.StatusUnauthorized)
 		call(t, p, pause, "", http.StatusUnauthorized)
 		call(t, p, pause, ticket, http.StatusUnauthorized)
 		session := call(t, p, signIn, ticket, http.StatusOK).Token

@@ -117,7 +117,7 @@ func failInHelper(voter *kit.Host) {
 
 // showAll prints all that an account can get from the node and the system, apart from files.
 const showAll = `
-for page in api/state api/machines api/machine api/facts api/output api/history metrics healthz readyz; do
+for page in api/state api/machines api/machine api/output metrics healthz readyz; do
 	curl -s "http://127.0.0.1:6690/$page?id=host2"
 done
 curl -s http://127.0.0.1:6690/api/machines # The list of all.

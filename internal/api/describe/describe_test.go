@@ -1,0 +1,54 @@
+package describe
+
+import (
+	"testing"
+
+	"pace-node/internal/api"
+	"pace-node/internal/planner"
+)
+
+func applyActions(m api.MemberStatus) (names string) {
+	described := All(&m)
+	actions := described.Actions
+	for _, finding := range described.Findings {
+		actions = append(actions, finding.Action)
+	}
+	for _, action := range actions {
+		if action.Name == Apply {
+			names += action.Name
+		}
+	}
+	return names
+}
+
+func TestAHelpersTroubleHasOneWayOutUnlessTheMachineIsHeld(t *testing.T) {
+	for state := range planner.State(len(planner.StateNames)) {
+		for _, provisioning := range []string{"failing", "deferred"} {
+			m := api.MemberStatus{
+				Configuration: state, ConfigurationError: "why", Provisioning: provisioning, ValuesOutdated: "old",
+			}
+			if got := applyActions(m); got != Apply {
+				t.Errorf("%q with a %s helper has the actions %q", state, provisioning, got)
+			}
+			m.ValuesOutdated = ""
+			if got := applyActions(m); got != Apply && state != planner.Applying {
+				t.Errorf("%q with a %s helper and current values has the actions %q", state, provisioning, got)
+			}
+			m.Hold = &api.HoldStatus{}
+			if got := applyActions(m); got != "" {
+				t.Errorf("%q with a hold has the actions %q", state, got)
+			}
+		}
+	}
+}
+
+func TestEachWarningOfAMachineThatIsUpToDateHasAFinding(t *testing.T) {
+	for _, m := range []api.MemberStatus{
+		{Drift: "/etc/motd"}, {LabelMismatch: &api.LabelMismatch{Keys: []string{"role"}}}, {AppliedName: "birch"},
+	} {
+		m.Configuration = planner.UpToDate
+		if got := All(&m); got.State.Tone != Warn || len(got.Findings) != 1 {
+			t.Errorf("%+v", got)
+		}
+	}
+}
