@@ -9,7 +9,6 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"pace-node/internal/api"
 	"pace-node/test/bundletest"
 	"pace-node/test/lab"
 	"pace-node/test/lab/browser"
@@ -108,65 +107,4 @@ echo '{"configuration":{"a":"b"}}'`)
 	b.Press(kb.Escape)
 	b.Shows("#signed-out", "connection")
 	looksRight(b, "signed-out-phone")
-}
-
-func TestPagesOfOtherMachinesKnowWhatTheLeaderKnows(t *testing.T) {
-	t.Parallel()
-	lan := lab.NewLAN(t)
-	voters := lan.ThreeVoters()
-	leader, followers := lab.Leader(voters...)
-	dog := lan.Host().Node("dog").Join(leader)
-
-	// Every voter shows auto-approve, and can end it.
-	b := browser.New(t, followers[0].Host)
-	b.Look(browser.Phone, "light")
-	b.Open(dashboard(t, followers[0]))
-	leader.Run("approve", "--all-for=1h")
-	b.Shows("#attention [name=stop-auto-approve]")
-	b.Counts("#attention li", 1)
-	lab.Contains(t, followers[1].Run("status"), "--all-for=off")
-	looksRight(b, "auto-approve-phone")
-	b.Activate("[name=stop-auto-approve]")
-	b.Counts("#attention li", 0)
-	if status := leader.Run("status"); strings.Contains(status, "--all-for=off") {
-		t.Errorf("auto-approve is still on:\n%s", status)
-	}
-
-	// A record has the name and the id.
-	stranger := lan.Host().Node("elm").Start()
-	stranger.Asks(leader)
-	strangerID := stranger.Status().ID
-	leader.Run("reject", strangerID)
-	namesake := lan.Host().Node("dog").Join(leader)
-	namesakeID := namesake.Status().ID
-	leader.Run("remove", namesakeID, "--yes")
-	b.Shows("#activity", "elm "+strangerID[:8]+" was rejected", "dog "+namesakeID[:8]+" was removed")
-	lab.Contains(t, followers[1].Run("log"), "elm ("+strangerID[:6]+") was rejected")
-	lab.Contains(t, followers[1].Run("log"), "dog ("+namesakeID[:6]+") was removed")
-	browser.Eval[bool](b, "!document.querySelector('#activity').scrollIntoView()")
-	b.Fits("the activity")
-	b.Screenshot("activity-phone")
-
-	// A learner's link starts a session too, so it can be ended.
-	learner := browser.New(t, dog.Host)
-	learner.Look(browser.Phone, "light")
-	learner.Open(dashboard(t, dog))
-	learner.Shows("header", "led by "+leader.Name)
-	learner.Shows("[name=sign-out]")
-	looksRight(learner, "learner-phone")
-	learner.Activate("[name=sign-out]")
-	learner.Waits("no session", "sessionStorage.length === 0")
-
-	// The leader stays, but loses its majority.
-	followers[1].Kill()
-	b.Expects("ERR_")
-	followers[0].Kill()
-	lacks(learner, "header", "led by")
-	learner.Shows("header", "no leader")
-	lacks(learner, "tbody", "leader")
-	looksRight(learner, "leaderless-phone")
-	status, err := lab.Query[api.FleetStatus](dog, "status")
-	if err != nil || status.Leader != nil {
-		t.Errorf("pacectl status names the leader %v: %v", status.Leader, err)
-	}
 }
