@@ -104,7 +104,7 @@ func TestPanelOverridesADeferralAndFollowsARun(t *testing.T) {
 	alder.Run("trust", key.File+".pub")
 	lab.Script(t, site+"/apply", "true")
 	lab.Script(t, site+"/ready", "echo '"+persian+"'; exit 75")
-	alder.Run("push", site, "--key="+key.File, "--soak=0", "--yes", "--no-wait", "--message="+persian)
+	_, _ = alder.Try("push", site, "--key="+key.File, "--soak=0", "--yes", "--message="+persian) // It exits with 75.
 
 	b := browser.New(t, alder.Host)
 	b.Open(dashboard(t, alder))
@@ -117,12 +117,13 @@ func TestPanelOverridesADeferralAndFollowsARun(t *testing.T) {
 	b.Shows("#journal", persian)
 
 	alder.Run("run", "alder", "--key="+key.File, "--", "expr", "1234", "+", "4321")
+	b.Shows("#journal li", "expr", "status 0")
+	b.Activate("#journal li button")
 	b.Shows("#output", "5555")
-	b.Shows("#journal li", "expr")
 
 	// A reload ends the open answer, but not the session.
 	browser.Eval[bool](b, "(window.old = true, !location.reload())")
-	b.Waits("the output again", "!window.old && document.querySelector('#output pre')")
+	b.Waits("the history again", "!window.old && document.querySelector('#journal li')")
 }
 
 func TestPagesOfOtherMachinesKnowWhatTheLeaderKnows(t *testing.T) {
