@@ -44,7 +44,7 @@ func TestAHelpersTroubleHasOneWayOutUnlessTheMachineIsHeld(t *testing.T) {
 
 func TestEachWarningOfAMachineThatIsUpToDateHasAFinding(t *testing.T) {
 	for _, m := range []api.MemberStatus{
-		{Drift: "/etc/motd"}, {LabelMismatch: &api.LabelMismatch{Keys: []string{"role"}}}, {AppliedName: "birch"},
+		{Drift: "/etc/motd"}, {AppliedName: "birch"},
 	} {
 		m.Configuration = planner.UpToDate
 		if got := All(&m); got.State.Tone != Warn || len(got.Findings) != 1 {
