@@ -98,7 +98,8 @@ func openRepository(gitDir, top, folder string) (repository, error) {
 // Filters are off, so a file that needs one, as in Git LFS, counts as changed once its modification time has changed.
 // Files in submodules do not count, because git would read them with the submodule's filters.
 func (r repository) hasChanges() (bool, error) {
-	changes, err := r.git("status", "--porcelain", "--untracked-files=normal", "--ignore-submodules=dirty", "--", ".")
+	changes, err := r.git("status", "--porcelain", "--untracked-files=normal", "--ignore-submodules=dirty", "--", ".",
+		":(exclude,glob)**/"+noteName) // A note may be left from the time before "git init".
 	return changes != "", err
 }
 
@@ -125,11 +126,17 @@ func (r repository) answer(args ...string) string {
 // git runs git, and returns its output.
 func (r repository) git(args ...string) (string, error) { return r.gitWithInput("", args...) }
 
-func (r repository) gitWithInput(input string, args ...string) (string, error) {
+// command prepares a run of git.
+func (r repository) command(input string, args ...string) *exec.Cmd {
 	cmd := exec.Command("git", slices.Concat(gitSettings, r.flags, args)...)
 	cmd.Dir = r.folder
 	cmd.Stdin = strings.NewReader(input)
 	cmd.Env = append(slices.DeleteFunc(cmd.Environ(), namesRepository), gitVariables...)
+	return cmd
+}
+
+func (r repository) gitWithInput(input string, args ...string) (string, error) {
+	cmd := r.command(input, args...)
 	var messages bytes.Buffer
 	cmd.Stderr = &messages
 

@@ -40,6 +40,8 @@ func (f *walkedFolder) visit(name string, found fs.DirEntry, err error) error {
 		return nil
 	case found.Name() == ".git": // In a submodule or a worktree, it is a file.
 		return skip(found)
+	case strings.HasPrefix(found.Name(), noteName): // That includes its temporary file.
+		return skip(found)
 	}
 
 	leaveOut := f.applyFilter(name, found.IsDir())

@@ -31,19 +31,39 @@ func (h *history) differenceFrom(push api.Pushed, files []signed.File) (_ differ
 	return difference{sorted(preview.Added), sorted(preview.Changed), sorted(preview.Removed)}, true
 }
 
-func (d difference) size() int { return len(d.added) + len(d.changed) + len(d.removed) }
-
-// without returns d without the names that other has.
-func (d difference) without(other difference) difference {
-	names := slices.Concat(other.added, other.changed, other.removed)
+// files returns the sorted names of d, without those of folders.
+func (d difference) files() []string {
+	names := slices.Concat(d.added, d.changed, d.removed)
 	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "/") })
+}
+
+// only returns the part of d that has these names.
+func (d difference) only(names []string) difference {
+	names = slices.Sorted(slices.Values(names))
 	stays := func(name string) bool {
 		_, found := slices.BinarySearch(names, name)
-		return !found
+		return found
 	}
 	return difference{
 		slicesx.Filter(d.added, stays), slicesx.Filter(d.changed, stays), slicesx.Filter(d.removed, stays),
 	}
+}
+
+// digests has the digest of each file of a push, by name. So a file that the push lacks has the digest "".
+type digests map[string]string
+
+// digestsOf returns nil if the leader cannot tell which files a push has.
+func (h *history) digestsOf(push api.Pushed) digests {
+	files, err := h.filesOf(push)
+	if err != nil {
+		return nil
+	}
+	byName := make(digests, len(files))
+	for _, file := range files {
+		byName[file.Name] = file.Digest
+	}
+	return byName
 }
 
 // describe returns a phrase such as "adds a and b; removes c", or "". adds is the verb for the added files.

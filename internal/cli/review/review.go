@@ -58,6 +58,7 @@ type Folder struct {
 	path     string
 	packed   *pack.Packed
 	files    []signed.File
+	note     pack.Note
 }
 
 // OfFolder starts the review of p, which proposes the folder at path.
@@ -66,7 +67,8 @@ func OfFolder(f *session.Fleet, p Proposal, path string, packed *pack.Packed) (*
 	h := newHistory(f)
 	h.archives[p.Archive] = answer[[]signed.File]{value: files}
 	h.lists[p.Archive] = answer[list.Outline]{value: cmp.Or(packed.List, &list.List{}).Outline()}
-	return &Folder{history: h, proposal: p, path: path, packed: packed, files: files}, err
+	note := packed.ReadNote(f.FleetID)
+	return &Folder{history: h, proposal: p, path: path, packed: packed, files: files, note: note}, err
 }
 
 // Compare returns how the folder differs from a push. For the zero value, all of its files count as added.
@@ -101,20 +103,6 @@ func (r *Folder) baseline(c api.PushCount) int {
 }
 
 func stillRollsOut(push api.Pushed) bool { return push.Failed == 0 && push.Outcome != api.PushStopped }
-
-// replaced returns the pushes that the folder replaces on some machine. It leaves out pushes with the same files.
-// If a target has failed, the newest push that its machines still run counts too. An older one does not, because a
-// machine that is off could keep it for months.
-func (r *Folder) replaced() []api.Pushed {
-	stillRuns := 0
-	for _, c := range r.proposal.Selected.Pushes {
-		stillRuns = max(stillRuns, r.baseline(c))
-	}
-	return slicesx.Filter(r.fleet.Pushes(), func(push api.Pushed) bool {
-		isReplaced := r.proposal.Replaces(push) > 0 || push.Number == stillRuns
-		return isReplaced && push.Archive != r.proposal.Archive
-	})
-}
 
 // Effects says which entries the machines get and lose.
 func (r *Folder) Effects() Effects {

@@ -1,0 +1,266 @@
+package review
+
+// A push must build on what it replaces: the folder must have had the running content of each file that it changes.
+// There are two kinds of proof. The folder's note lists its pushes, and git has its commits.
+// This file starts with all changed files, and strikes out those with a proof. lackedPush compares whole commits.
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
+	"pace-node/internal/cli/session"
+	"pace-node/internal/cli/signing"
+	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/slicesx"
+)
+
+// Noted returns how a folder's note names a push.
+func Noted(push api.Pushed) pack.NotedPush {
+	return pack.NotedPush{Serial: push.At, Archive: push.Archive}
+}
+
+// comparison compares the folder with one running push.
+type comparison struct {
+	*Folder
+	push            api.Pushed
+	running, folder digests
+	changes         difference // from running to folder
+}
+
+func (r *Folder) undoesPush() (reasons []string) {
+	folder := r.digestsOf(api.Pushed{Archive: r.proposal.Archive})
+	for _, push := range r.replaced() {
+		changes, isKnown := r.differenceFrom(push, r.files)
+		if !isKnown {
+			continue
+		}
+		c := comparison{Folder: r, push: push, running: r.digestsOf(push), folder: folder, changes: changes}
+		undo := func(undone api.Pushed, unless string, names []string) string {
+			return fmt.Sprintf("This undoes %s, unless you have %s: it %s.",
+				session.DescribePush(undone), unless, changes.only(names).describe("adds", ui.FewNames))
+		}
+
+		names := changes.files()
+		for _, rollback := range c.rollbacks() {
+			if returning := c.returning(rollback, names); len(returning) > 0 {
+				reasons = append(reasons, undo(rollback, "repaired what it took back", returning),
+					"A rollback does not change your folder. Take the change back there too, in git with git revert.")
+				names = without(names, returning)
+			}
+		}
+		if names = c.neverHad(names); len(names) > 0 {
+			reasons = append(reasons, undo(push, "merged it by hand", names), c.advice())
+		}
+	}
+	return reasons
+}
+
+func (c comparison) advice() string {
+	source := c.source()
+	signer := signing.FetchNames(c.fleet.Session, c.fleet).Show(source.Signer, source.Author)
+	if source.Uncommitted {
+		return fmt.Sprintf("#%d has uncommitted changes by %s. To keep them, merge them first.", source.Number, signer)
+	}
+	return fmt.Sprintf("#%d by %s has files that this folder has not had. To keep them, merge them first.",
+		source.Number, signer)
+}
+
+// replaced returns the pushes of other files that the proposal's machines would run without it, newest first.
+func (r *Folder) replaced() []api.Pushed {
+	pushes := r.fleet.Pushes()
+	return slicesx.Filter(pushes, func(push api.Pushed) bool {
+		// A push that has failed wherever it was tried has nothing to lose. But a rollback still marks bad files.
+		isTarget := r.proposal.Replaces(push) > 0 &&
+			(stillRollsOut(push) || push.Machines > 0 || push.Restores != 0)
+
+		// If a target has failed, its machines still run an earlier push. But a machine that is off can keep a push
+		// for months, after a newer one has replaced it on the others.
+		stillRuns := r.proposal.Count(func(c api.PushCount) bool { return r.baseline(c) == push.Number }) > 0
+		isOutdated := slices.ContainsFunc(pushes, func(newer api.Pushed) bool {
+			hasWorked := newer.Machines > 0 && stillRollsOut(newer)
+			return newer.Number > push.Number && hasWorked && isWithin(push.Only, newer.Only)
+		})
+		return push.Archive != r.proposal.Archive && (isTarget || (stillRuns && !isOutdated))
+	})
+}
+
+// source returns the push that has brought the running files. After a rollback, that is an earlier push.
+func (c comparison) source() api.Pushed {
+	source := c.push
+	for source.Restores < source.Number && c.fleet.Push(source.Restores).Number != 0 {
+		source = c.fleet.Push(source.Restores)
+	}
+	return source
+}
+
+// earlier returns the pushes before the running one that certainly were for some of its machines, newest first.
+func (c comparison) earlier() []api.Pushed {
+	return slicesx.Filter(c.fleet.Pushes(), func(push api.Pushed) bool { return precedes(push, c.push) })
+}
+
+func precedes(push, later api.Pushed) bool {
+	sharesMachines := isWithin(push.Only, later.Only) || isWithin(later.Only, push.Only)
+	return push.Number < later.Number && (sharesMachines || slices.Contains(later.Before, push.Number))
+}
+
+func (r *Folder) inGit() bool { return r.packed.Origin.Commit != "" }
+
+func isCommitted(push api.Pushed) bool { return push.Commit != "" && !push.Uncommitted }
+
+func (r *Folder) isNoted(push api.Pushed) bool { return slices.Contains(r.note, Noted(push)) }
+
+// isOwn reports whether the operator has pushed these files herself.
+// It needs both the name and the key, because two people can both be root, and a team can share one key.
+func (r *Folder) isOwn(push api.Pushed) bool {
+	hasSameKey := r.proposal.Signer == "" || push.Signer == r.proposal.Signer
+	return hasSameKey && push.Author == r.packed.Origin.Shortened().Author && push.Restores == 0
+}
+
+// isOwnBeforeNote reports whether the operator has made a push while the folder had no note, like CI's fresh folders.
+func (r *Folder) isOwnBeforeNote(push api.Pushed) bool {
+	return r.isOwn(push) && (len(r.note) == 0 || push.At < r.note[0].Serial)
+}
+
+// cameFromHere reports whether the note lists a push. A read-only folder builds on all its author's pushes instead.
+func (r *Folder) cameFromHere(push api.Pushed) bool {
+	return r.isNoted(push) || (r.isOwn(push) && !r.packed.CanWriteNote())
+}
+
+// neverHad returns the names whose running content the folder has never had, as far as its note and git know.
+func (c comparison) neverHad(names []string) []string {
+	switch {
+	case len(names) == 0:
+		return nil
+	case !c.inGit():
+		return c.notPushedFromHere(names)
+	case c.push.Commit == "":
+		return c.notCommitted(c.notPushedFromHere(names), c.lastCommitted())
+	case c.push.Uncommitted:
+		return c.notOwnDraft(c.notCommitted(names, c.lastCommitted()))
+	case !c.packed.IsShallow() || c.packed.KnowsCommit(c.push.Commit):
+		return nil // lackedPush decides.
+	}
+
+	// A shallow clone lacks the running commit. But if it reaches back to an earlier push, it has all it builds on.
+	for _, push := range c.earlier() {
+		if isCommitted(push) && c.packed.HasAncestor(push.Commit) {
+			return c.notCommitted(names, push)
+		}
+	}
+	return nil
+}
+
+// notPushedFromHere strikes out each file that had its running content in a push from this folder.
+// Only its last push before the running one counts, and later ones. Otherwise a return to older files would be lost.
+func (c comparison) notPushedFromHere(names []string) []string {
+	// Once the fleet gets its pushes from git, a push without a commit cannot be from a checkout.
+	trustsAuthor := !c.inGit() || c.lastCommitted().Number == 0
+	for _, push := range c.fleet.Pushes() {
+		if c.isNoted(push) || (trustsAuthor && (c.isOwnBeforeNote(push) || c.cameFromHere(push))) {
+			names = c.notIn(push, names)
+			if push.Number <= c.push.Number {
+				return names
+			}
+		}
+	}
+
+	// Nothing says what the folder has had. But a file that these machines have never had undoes nothing.
+	added := slicesx.Filter(names, func(name string) bool { return c.running[name] == "" })
+	for _, push := range c.earlier() {
+		added = without(added, c.notIn(push, added))
+	}
+	return without(names, added)
+}
+
+// lastCommitted returns the last push without uncommitted changes before the running one, or the zero value.
+// It prefers a push of the same commit.
+func (c comparison) lastCommitted() (last api.Pushed) {
+	for _, push := range c.fleet.Pushes() {
+		if isCommitted(push) && push.Commit == c.push.Commit {
+			return push
+		}
+		if isCommitted(push) && last.Number == 0 && precedes(push, c.source()) {
+			last = push
+		}
+	}
+	return last
+}
+
+// notCommitted strikes out each file that has had its running content in the push's commit, or in a commit since.
+// If git lacks that commit, an earlier push takes its place.
+func (c comparison) notCommitted(names []string, earlier api.Pushed) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	since := c.push.Commit
+	committed := c.packed.VersionsAt(since, names)
+	if committed == nil {
+		since = earlier.Commit
+	}
+	if earlier.Number != 0 && earlier.Commit == since { // A push also has the files that git lacks, as of a submodule.
+		names = c.notIn(earlier, names)
+	}
+	names = c.notAmong(committed, names)
+	return c.notAmong(c.packed.VersionsSince([]string{since}, names), names)
+}
+
+// notOwnDraft strikes out the uncommitted changes that the operator is still working on.
+func (c comparison) notOwnDraft(names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	source := c.source()
+	head := c.packed.VersionsAt(pack.Head, names)
+	isClean := func(name string) bool { return head.Has(name, c.folder[name]) }
+
+	if c.cameFromHere(source) {
+		// She may edit a file again, or take her edit back. But git can also drop an edit on the way to other work.
+		stash := c.packed.VersionsAt(pack.Stash, names)
+		var before pack.Versions
+		if c.packed.Origin.Commit != source.Commit {
+			before = c.packed.VersionsAt(source.Commit, names)
+		}
+		return slicesx.Filter(names, func(name string) bool {
+			return before.Has(name, c.folder[name]) || (isClean(name) && stash.Has(name, c.running[name]))
+		})
+	}
+	if !c.isOwnBeforeNote(source) && !(c.isOwn(source) && source.Limited) {
+		return names
+	}
+
+	// A pipeline makes the same files again in each of its clones. Their names may have a version, as in app-1.2.deb.
+	kindOf := func(name string) string { return path.Dir(name) + "/*" + path.Ext(name) }
+	made := map[string]bool{}
+	committed := c.packed.VersionsAt(pack.Head, c.changes.added)
+	for _, name := range c.changes.added {
+		made[kindOf(name)] = made[kindOf(name)] || committed.Has(name, "")
+	}
+	return slicesx.Filter(names, func(name string) bool {
+		return isClean(name) && !(c.folder[name] == "" && made[kindOf(name)])
+	})
+}
+
+// notIn returns the names that do not have their running content in a push.
+func (c comparison) notIn(push api.Pushed, names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	theirs := c.digestsOf(push)
+	return slicesx.Filter(names, func(name string) bool { return theirs == nil || theirs[name] != c.running[name] })
+}
+
+// notAmong returns the names whose running content is not among the versions.
+func (c comparison) notAmong(versions pack.Versions, names []string) []string {
+	return slicesx.Filter(names, func(name string) bool { return !versions.Has(name, c.running[name]) })
+}
+
+// without returns names without the others. Both are sorted.
+func without(names, others []string) []string {
+	return slicesx.Filter(names, func(name string) bool {
+		_, found := slices.BinarySearch(others, name)
+		return !found
+	})
+}
