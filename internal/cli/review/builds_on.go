@@ -33,6 +33,9 @@ type comparison struct {
 func (r *Folder) undoesPush() (reasons []string) {
 	folder := r.digestsOf(api.Pushed{Archive: r.proposal.Archive})
 	for _, push := range r.replaced() {
+		if !r.inGit() && r.isNoted(push) { // the usual case, which needs no request
+			continue
+		}
 		changes, isKnown := r.differenceFrom(push, r.files)
 		if !isKnown {
 			continue

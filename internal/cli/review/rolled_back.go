@@ -43,8 +43,11 @@ func (c comparison) returning(rollback api.Pushed, names []string) (returning []
 		if len(takenBack) == 0 {
 			continue
 		}
+		theirs, restored := c.digestsOf(bad), c.digestsOf(rollback)
+		takenBack = slicesx.Filter(takenBack, func(name string) bool {
+			return theirs == nil || theirs[name] != restored[name]
+		})
 		names = without(names, takenBack)
-		theirs := c.digestsOf(bad)
 		same := slicesx.Filter(takenBack, func(name string) bool {
 			return theirs != nil && theirs[name] == c.folder[name]
 		})
