@@ -119,7 +119,8 @@ func (r *Folder) isNoted(push api.Pushed) bool { return slices.Contains(r.note, 
 // It needs both the name and the key, because two people can both be root, and a team can share one key.
 func (r *Folder) isOwn(push api.Pushed) bool {
 	hasSameKey := r.proposal.Signer == "" || push.Signer == r.proposal.Signer
-	return hasSameKey && push.Author == r.packed.Origin.Shortened().Author && push.Restores == 0
+	hasSameName := push.Author == "" || push.Author == r.packed.Origin.Shortened().Author // A name is optional.
+	return hasSameKey && hasSameName && push.Restores == 0
 }
 
 // isOwnBeforeNote reports whether the operator has made a push while the folder had no note, like CI's fresh folders.
