@@ -3,6 +3,8 @@ package fleet
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"time"
 
 	"pace-node/internal/format/selector"
 )
@@ -17,7 +19,24 @@ const maxSkippedStage = selector.MaxBytes + selector.MaxWords
 // The change's failures in that stage stay recorded, so it may still be stopped there.
 type Skip struct {
 	Change Change `json:"change"`
-	Stage  string `json:"stage"` // its selector
+	Stage  string `json:"stage"` // its selector; but see SkipUnhealthy
+}
+
+// unhealthyStage starts the Stage of a skip for unhealthy machines. No selector of a stage can have the word
+// "unhealthy". The audit log shows this text after "without the stage".
+const unhealthyStage = "of machines that were unhealthy at "
+
+// SkipUnhealthy returns the permission for c to go on despite the machines that have been unhealthy since a Unix time,
+// or longer. It has the form of a stage's skip, so that voters of every version can store it.
+func SkipUnhealthy(c Change, since int64) Skip {
+	return Skip{Change: c, Stage: unhealthyStage + time.Unix(since, 0).UTC().Format(time.RFC3339)}
+}
+
+// UnhealthySince returns the time that was given to SkipUnhealthy. ok is false for the skip of a stage.
+func (s Skip) UnhealthySince() (since int64, ok bool) {
+	text, ok := strings.CutPrefix(s.Stage, unhealthyStage)
+	at, err := time.Parse(time.RFC3339, text)
+	return at.Unix(), ok && err == nil
 }
 
 // Skipped reports whether an operator has let c go on without a stage.

@@ -267,10 +267,16 @@ func (w *world) resume(names ...string) {
 		v := w.state.View()
 		failures := v.Rollout().Failures
 		at := slices.IndexFunc(failures, func(f fleet.Failure) bool { return v.NameOfChange(f.Change) == name })
-		require(at >= 0, "(d) the resume that the status names is refused", name)
+		skips := planner.New(v, w.observe()).SkipsOfUnhealthy(name)
+		require(at >= 0 || len(skips) > 0, "(d) the resume that the status names is refused", name)
 
 		w.note("  resume %s", name)
-		w.commit(fleet.Resume{Change: failures[at].Change})
+		for _, skip := range skips {
+			w.commit(fleet.AddSkip{Skip: skip})
+		}
+		if at >= 0 {
+			w.commit(fleet.Resume{Change: failures[at].Change})
+		}
 		maps.DeleteFunc(w.victims, func(c change, _ []victim) bool { return c.name == name })
 	}
 }

@@ -268,8 +268,13 @@ func (w *world) excuse(h *host, next *run) {
 
 // isSuspect reports whether an attempt with c, or with another value of its label, has had a failure that concerns h.
 // What fails under the limited key concerns only the machines within its limit, and later stages.
+// c is also suspect while a machine is unhealthy with it.
 func (w *world) isSuspect(h *host, c change) bool {
-	return slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
+	isUnhealthyWithIt := func(other *host) bool {
+		isUnhealthy := other.saidUnhealthy && other.good != nil
+		return isUnhealthy && (other.good.has(c) || w.contentOf(other.good.push.change) == w.contentOf(c))
+	}
+	return slices.ContainsFunc(w.hosts, isUnhealthyWithIt) || slices.ContainsFunc(w.failedRuns, func(s failedRun) bool {
 		isNear := h.matches(staging) || s.id == h.id || w.precedes(w.host(s.id), h)
 		concerns := !s.run.push.limited || isNear
 		isRelated := func(other change) bool { return other.family() == c.family() }

@@ -156,7 +156,7 @@ func (w *world) checkTurn(h *host, push *push) {
 		if other == h || !lacksOnlyThePush || hasFiles(other) || !other.isSound() || other.attempt != 0 {
 			continue
 		}
-		isKeptBack := len(w.plan.LeftOut(other.id)) > 0 || w.awaitsStage(other)
+		isKeptBack := len(w.plan.LeftOut(other.id)) > 0 || w.awaitsStage(other) || w.plan.AwaitsHealth(other.id)
 		if isKeptBack || slices.ContainsFunc(w.plan.Grant, grantTo(other)) {
 			continue
 		}

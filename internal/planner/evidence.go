@@ -41,14 +41,52 @@ func (p *Plan) gatherEvidence(wanted map[fleet.Change]bool) {
 		successes: map[cohort]int{},
 	}
 
-	var secrets []*fleet.Secret
-	for c := range wanted {
+	secrets := p.secretsAmong(wanted)
+	for _, m := range p.roster {
+		p.readSuccesses(m, wanted, secrets)
+	}
+}
+
+func (p *Plan) secretsAmong(changes map[fleet.Change]bool) (secrets []*fleet.Secret) {
+	for c := range changes {
 		if c.Kind == fleet.OfSecret {
 			secrets = append(secrets, p.view.SecretOf(c))
 		}
 	}
-	for _, m := range p.roster {
-		p.readSuccesses(m, wanted, secrets)
+	return secrets
+}
+
+// forEachWanted calls note for each wanted change that m has succeeded with. secrets has the wanted secrets.
+func forEachWanted(m *fleet.Member, wanted map[fleet.Change]bool, secrets []*fleet.Secret, note func(fleet.Change)) {
+	if len(wanted) == 0 { // This only saves time.
+		return
+	}
+	// Pending has the changes that m still lacks, such as a label that is assigned to m but not applied yet.
+	noteIfWanted := func(c fleet.Change) {
+		if wanted[c] && !slices.Contains(m.Deployment.Pending, c) {
+			note(c)
+		}
+	}
+
+	for key, value := range m.Labels {
+		noteIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})
+	}
+	for _, secret := range secrets {
+		if secret.Selects(m.ID, m.Labels) {
+			noteIfWanted(secret.Change())
+		}
+	}
+
+	// The other changes show only in m's latest attempt, if that has succeeded: an apply command, an upgrade, and the
+	// removal of a label or secret.
+	if m.Deployment.State != fleet.AttemptApplied {
+		return
+	}
+	for _, part := range m.Deployment.Carried {
+		setsLabel := part.Kind == fleet.OfLabel && part.Value != "" // An empty value removes the label.
+		if part.Kind != fleet.OfPush && part.Kind != fleet.OfSecret && !setsLabel {
+			noteIfWanted(part.Change)
+		}
 	}
 }
 
@@ -74,39 +112,16 @@ func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []
 			count(p.early, c)
 		}
 	}
-	// Pending has the changes that m still lacks, such as a label that is assigned to m but not applied yet.
-	creditIfWanted := func(c fleet.Change) {
-		if wanted[c] && !slices.Contains(deployment.Pending, c) {
-			credit(c)
-		}
-	}
 
 	// CreditedPush is m's push, or an earlier push that gave m the same files.
 	credit(fleet.PushChange(deployment.CreditedPush))
-	if len(wanted) > 0 { // This only saves time: creditIfWanted would ignore every label.
-		for key, value := range m.Labels {
-			creditIfWanted(fleet.Change{Kind: fleet.OfLabel, Name: key, Value: value})
-		}
-	}
-	for _, secret := range secrets {
-		if secret.Selects(m.ID, m.Labels) {
-			creditIfWanted(secret.Change())
-		}
-	}
+	forEachWanted(m.Member, wanted, secrets, credit)
 
 	// The rest reads m's latest attempt, if that has succeeded. Carried has the changes that were new to m in it.
 	if deployment.State != fleet.AttemptApplied {
 		return
 	}
 	for _, part := range deployment.Carried {
-		// The code above has counted m's push, and the labels and secrets that m has. The other changes show only in
-		// the attempt: an apply command, an upgrade, and the removal of a label or secret.
-		setsLabel := part.Kind == fleet.OfLabel && part.Value != "" // An empty value removes the label.
-		countedAbove := part.Kind == fleet.OfPush || part.Kind == fleet.OfSecret || setsLabel
-		if !countedAbove {
-			creditIfWanted(part.Change)
-		}
-
 		// Spreading has the families that are rolling out now, each with the state's revision at which it began.
 		// deployment.Attempt is the revision at which m's attempt was granted. Earlier attempts do not count. So if ten
 		// machines were off during a push and return a week later, the push starts slowly again.

@@ -14,16 +14,22 @@ func (p *Plan) Behind(id string) string {
 	return ""
 }
 
-// LeftOut returns the stopped changes that a machine lacks.
+// LeftOut returns the changes that recorded failures keep from a machine.
 func (p *Plan) LeftOut(id string) (stopped []fleet.Change) {
 	if m := p.byID[id]; m != nil {
 		for _, omitted := range m.leftOut {
-			if omitted.failure != nil {
+			if omitted.failure != nil && !omitted.byHealth {
 				stopped = append(stopped, omitted.change)
 			}
 		}
 	}
 	return stopped
+}
+
+// AwaitsHealth reports whether unhealthy machines keep a change from a machine.
+func (p *Plan) AwaitsHealth(id string) bool {
+	m := p.byID[id]
+	return m != nil && slices.ContainsFunc(m.leftOut, func(o omission) bool { return o.byHealth })
 }
 
 // AwaitsStage reports whether an earlier stage keeps a change from a machine.

@@ -27,6 +27,7 @@
 //     A busy machine keeps its place under a newer change (overlaps.go).
 //  4. A machine gets a change only while it works in each group of the earlier stages (stages.go).
 //  5. A failed canary or voter stops that change, and so do a few other machines (stops.go).
+//     A change also stops while too many of the machines that run it are unhealthy (health.go).
 //  6. A stopped change is left out, and other changes go on (target.go).
 //  7. A machine that is off its target retries by itself, if the change works in its group (retry.go).
 //  8. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary, and
@@ -204,6 +205,7 @@ func New(v *fleet.View, observed Observations) *Plan {
 		wanted := p.wantedChanges()
 		p.gatherEvidence(wanted)
 		p.gatherStops(wanted)
+		p.gatherDoubts(wanted)
 	}
 	for _, m := range p.machines {
 		p.classify(m)

@@ -15,11 +15,12 @@ import (
 // A family is the changes that share one limit, such as all values of the label rack; see fleet.Change.Family.
 // fleet/failures.go records the failures. target.go says what a machine runs in place of a stopped change.
 
-// stops is an index of the recorded failures.
+// stops is an index of the recorded failures, and of the changes that machines are unhealthy with.
 type stops struct {
 	failures map[fleet.Change][]*fleet.Failure
 	counted  map[fleet.Change][]*fleet.Failure // by family: those that count towards its limit, one per machine
 	blamed   map[string]uint64                 // by machine id: its latest attempt that has a recorded failure
+	doubts   map[fleet.Change]*doubt           // by Plan.contentOf; see health.go
 }
 
 // gatherStops reads all failures. wanted has the changes that some machine lacks.

@@ -13,13 +13,15 @@ import (
 //   - m.pending has the changes that m has not succeeded with yet, apart from its push. m.lacks adds that push.
 //   - m.Deployment is m's past. Push is the push of its last success, and Begun lists the pushes that it has tried.
 //     FailedWith has the changes that its last failed attempt carried.
-//   - A change is kept back from m if a failure stops it (stops.go), or an earlier stage has not passed it (stages.go).
+//   - A change is kept back from m if it is stopped (stops.go, health.go), or an earlier stage has not passed it
+//     (stages.go).
 
 // omission is a change that a machine lacks, with all that keeps it back.
 type omission struct {
 	change    fleet.Change
 	failure   *fleet.Failure // nil unless the change is stopped
 	barrier   *barrier       // nil unless it waits for an earlier stage
+	byHealth  bool           // failure is not recorded, and only stands for unhealthy machines
 	essential bool           // the machine can have no attempt without it
 }
 
@@ -27,7 +29,12 @@ func (o omission) hasCause() bool { return o.failure != nil || o.barrier != nil 
 
 // omissionOf returns what keeps c from m, which would apply it with push. That may be nothing.
 func (p *Plan) omissionOf(c fleet.Change, m *machine, push *fleet.Push) omission {
-	return omission{change: c, failure: p.stopper(c, m, m.group, push), barrier: p.barrierFor(c, m)}
+	omitted := omission{change: c, failure: p.stopper(c, m, m.group, push), barrier: p.barrierFor(c, m)}
+	if !omitted.hasCause() {
+		omitted.failure = p.unhealthyStopper(c, m)
+		omitted.byHealth = omitted.failure != nil
+	}
+	return omitted
 }
 
 func (p *Plan) isKeptBack(c fleet.Change, m *machine, push *fleet.Push) bool {
@@ -186,6 +193,10 @@ func (p *Plan) choosePush(m *machine) *fleet.Push {
 	}
 
 	push := p.earlierPush(m)
+	// A machine that has joined since the push has no service to lose, and may be there to replace an unhealthy one.
+	if push == nil && omitted.byHealth && m.Deployment.JoinedAfter >= m.newest.Number {
+		return m.newest
+	}
 	omitted.essential = push == nil
 	m.leftOut = append(m.leftOut, omitted)
 	return push

@@ -40,24 +40,31 @@ func (s *Service) Resume(ctx context.Context, from api.Sender, request api.Resum
 	}
 
 	v := s.node.View()
-	names := append([]string{request.Change}, request.With...)
-	var changes []fleet.Change
-	for _, name := range names {
-		named := failedChangesNamed(v, name)
-		if len(named) == 0 {
+	plan := s.Plan(v)
+	var resumed []string
+	var commands []fleet.Command
+	add := func(c fleet.Change, payload fleet.Payload) {
+		resumed = append(resumed, v.NameOfChange(c))
+		commands = append(commands, fleet.NewCommand(payload, from.Key.String(), time.Now().Unix()))
+	}
+	for _, name := range append([]string{request.Change}, request.With...) {
+		failed, skips := failedChangesNamed(v, name), plan.SkipsOfUnhealthy(name)
+		if len(failed)+len(skips) == 0 {
 			return api.Done{}, api.Refuse(fmt.Sprintf("no failure counts against %.80q", name), progressHint)
 		}
-		changes = append(changes, named...)
+		for _, skip := range skips {
+			add(skip.Change, fleet.AddSkip{Skip: skip})
+		}
+		for _, c := range failed {
+			add(c, fleet.Resume{Change: c})
+		}
 	}
 
-	resumed := slices.Compact(slicesx.Map(changes, v.NameOfChange))
+	resumed = slices.Compact(resumed)
 	text := resumed[0] + " continues despite its failures."
 	if len(resumed) > 1 {
 		text = strings.Join(resumed, ", ") + " continue despite their failures."
 	}
-	commands := slicesx.Map(changes, func(c fleet.Change) fleet.Command {
-		return fleet.NewCommand(fleet.Resume{Change: c}, from.Key.String(), time.Now().Unix())
-	})
 	return s.change(ctx, text+" The machines that failed try again, unless they are held.", commands...)
 }
 
