@@ -61,6 +61,8 @@ func (c Command) since() int {
 		}
 	case SetHelper, MissApply:
 		return helperFormat
+	case AddFormer:
+		return formersFormat
 	case SetProvision:
 		if payload.Provision.Answer != (Answer{}) || payload.Provision.OtherCertificate != (Certificate{}) {
 			return helperFormat

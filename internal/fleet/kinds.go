@@ -76,6 +76,7 @@ var kinds = []kind{
 	{"set-local-hold", SetLocalHold{}, toVoters},
 	{"reapply", Reapply{}, toVoters},
 	{"set-upgrade", SetUpgrade{}, toVoters},
+	{"add-former", AddFormer{}, toVoters},
 }
 
 // kindOf returns the entry of kinds for a payload, or the zero kind if there is none.

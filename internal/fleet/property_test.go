@@ -72,6 +72,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		SetLocalHold{ID: id(n), Hold: Hold{On: variant == 0}},
 		Reapply{ID: id(n), Change: Change{Kind: OfApply, Name: "secret"}, SkipReady: true},
 		SetUpgrade{ID: id(n), Version: "secret"},
+		AddFormer{Former: Former{ID: id(n), Name: "secret", Successor: id(variant)}},
 		RemoveSecret{Name: "secret0"},
 	} {
 		commands = append(commands, cmd(payload))

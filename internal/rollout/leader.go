@@ -1,12 +1,12 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
-	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
 	"pace-node/internal/planner"
 	"pace-node/internal/planner/downloads"
@@ -44,7 +44,9 @@ type leader struct {
 	// usual has the times with which the planner compares downloads. It is passed on in the same way.
 	usual map[planner.Peers]time.Duration
 
-	listedNames map[int]list.Names // of the machines in pace.yaml, by the number of the push
+	listedNames map[int]pushNames // of the machines in pace.yaml, by the number of the push
+	unrecorded  []fleet.Former    // the removed machines whose record the state should have, and lacks
+	lookedUp    map[string]bool   // the ids that findRemovalsLocked is done with
 
 	// A recovery can take the fleet back to an older state. survey records what the machines have that is newer.
 	survey survey
@@ -66,7 +68,8 @@ func (s *Service) Lead(ctx context.Context) {
 			wake: make(async.Signal, 1), answers: map[string]surveyAnswer{}, chosen: map[machineLabel]bool{},
 		},
 
-		listedNames: map[int]list.Names{},
+		listedNames: map[int]pushNames{},
+		lookedUp:    map[string]bool{},
 	}
 	s.leader.Store(l)
 	// When the term ends, wait for the workers first. Clear the rollout's warnings and problems last.
@@ -167,7 +170,7 @@ func (l *leader) step(ctx context.Context) (busy bool, err error) {
 		}
 		return true, l.grant(ctx, next)
 	}
-	return next.Busy || observed.Settling, l.logStops(ctx, v, changes)
+	return next.Busy || observed.Settling, cmp.Or(l.logStops(ctx, v, changes), l.recordRemovals(ctx, v))
 }
 
 // grant commits the attempts whose machines answer a probe now. An open session proves nothing, because it outlives a

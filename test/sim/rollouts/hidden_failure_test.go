@@ -34,7 +34,7 @@ func TestNeitherHoldNorDeferralHidesAFailure(t *testing.T) {
 		s.do(api.Release, broken)
 		s.until(patience, func() bool { return s.status(broken).Deferral == "it is day" })
 		wantFailure(gauges{failed: 1, deferred: 1})
-		s.Log(s.advice(), s.wantExit(s.pacectl("output", broken.Name), 0), s.wantExit(s.pacectl("show", broken.Name), 0))
+		t.Log(s.advice(), s.wantExit(s.pacectl("output", broken.Name), 0), s.wantExit(s.pacectl("show", broken.Name), 0))
 
 		s.setJob("", broken)
 		s.wantInstalled("fix", s.hosts...)
