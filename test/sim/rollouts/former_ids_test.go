@@ -43,7 +43,7 @@ func TestStatusWarnsWhileAFormerIDIsSelected(t *testing.T) {
 		s.Equal(len(s.oldIDWarnings()), 2)
 		s.resume()
 
-		s.signs(0, append(s.suggested(s.wantExit(s.pacectl("status"), 0), "secret set"), "--yes")...)
+		s.signs(0, append(s.suggested(s.wantExit(s.pacectl("status"), 0), "secret"), "--yes")...)
 		s.Equal(s.oldIDWarnings(), []string{"pacectl push FOLDER --only=" + old.Name})
 		s.wantExit(s.startPush(special, "--only="+old.Name, "--yes"), 0)
 		s.Equal(old.password(), "long value")

@@ -22,19 +22,19 @@ func TestNeitherHoldNorDeferralHidesAFailure(t *testing.T) {
 		s.wantExit(s.pacectl("rollout", "resume", "2"), 0)
 		s.wantInstalled("bad", s.hosts[0], sound)
 		wantFailure(gauges{failed: 1})
-		for _, command := range [][]string{{"machines", "failed"}, {"machines", "held"}, {"show", broken.Name}, {"rollout"}} {
+		commands := [][]string{{"machines", "failed"}, {"machines", "held"}, {"show", broken.Name}, {"rollout"}}
+		for _, command := range commands {
 			s.wantLine(s.wantExit(s.pacectl(command...), 0), "failed", "held")
 		}
 
 		// Commands for all machines still skip the held one, and succeed.
-		s.wantExit(s.pacectl("apply", "role=app", "--yes"), 0)
+		s.wantExit(s.pacectl("apply", "role=app"), 0)
 		s.setJob("it is day", broken)
-		s.wantLine(s.wantExit(s.startPush(change{name: "fix", ready: whenIdle}), 0), broken.Name, "failed", "held")
+		s.wantLine(s.wantExit(s.startPush(change{name: "fix", ready: whenIdle}, "--yes"), 0), broken.Name, "failed", "held")
 
 		s.do(api.Release, broken)
 		s.until(patience, func() bool { return s.status(broken).Deferral == "it is day" })
 		wantFailure(gauges{failed: 1, deferred: 1})
-		t.Log(s.advice(), s.wantExit(s.pacectl("output", broken.Name), 0), s.wantExit(s.pacectl("show", broken.Name), 0))
 
 		s.setJob("", broken)
 		s.wantInstalled("fix", s.hosts...)

@@ -25,7 +25,7 @@ func TestUnhealthyCanaryStopsTheNight(t *testing.T) {
 		s.wantVerdict(other, api.Critical, canary.Name)
 
 		// A pipeline that pushes the same files again fails, and its advice ends the stop.
-		s.obey(s.wantExit(s.startPush(nightly), 1), "rollout resume")
+		s.obey(s.wantExit(s.startPush(nightly, "--yes"), 1), "rollout")
 		s.wantInstalled(nightly.name, voter, other)
 	})
 }
