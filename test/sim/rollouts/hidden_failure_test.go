@@ -30,7 +30,8 @@ func TestNeitherHoldNorDeferralHidesAFailure(t *testing.T) {
 		// Commands for all machines still skip the held one, and succeed.
 		s.wantExit(s.pacectl("apply", "role=app"), 0)
 		s.setJob("it is day", broken)
-		s.wantLine(s.wantExit(s.startPush(change{name: "fix", ready: whenIdle}, "--yes"), 0), broken.Name, "failed", "held")
+		fix := s.startPush(change{name: "fix", ready: whenIdle}, "--yes")
+		s.wantLine(s.wantExit(fix, 0), broken.Name, "failed", "held")
 
 		s.do(api.Release, broken)
 		s.until(patience, func() bool { return s.status(broken).Deferral == "it is day" })
