@@ -115,7 +115,7 @@ func (s *Service) noteForgottenValues(id string, status wire.QueryAnswer) (isNew
 	view := s.node.View()
 	m, _ := view.Member(id)
 	hasValues := status.ConfigDigest != "" && !status.Wants && !status.Exempt // Wants rules out another fleet's.
-	if !view.RecoveredSincePush() || !hasValues || m.Provision.ConfigDigest != "" || s.hasForgottenValues(view) {
+	if !view.Recovered() || !hasValues || m.Provision.ConfigDigest != "" || s.hasForgottenValues(view) {
 		return false
 	}
 	s.forgottenIn.Store(new(view.Recovery()))

@@ -202,6 +202,9 @@ func (m *Machine) Start(options ...Option) *Machine {
 	return m
 }
 
+// SetOptions replaces the options for the machine's next start.
+func (m *Machine) SetOptions(options ...Option) { m.options = options }
+
 // TryStart starts the node, or returns why it refuses to start.
 func (m *Machine) TryStart() error {
 	m.running.Store(true)

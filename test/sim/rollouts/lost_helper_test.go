@@ -239,3 +239,28 @@ func TestRestoreFromBeforeTheHelperWarnsOfValues(t *testing.T) {
 		})
 	}
 }
+
+func TestPushAfterARestoreHidesNoForgottenValues(t *testing.T) {
+	runWithCopies(t, 1, 1, func(s *copiesSite) {
+		alder, laptop := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		backup := alder.Backup()
+		s.giveCopies(0, alder)
+		s.wantState(planner.UpToDate, s.hosts...)
+		laptop.Stop()
+		alder.Stop()
+		alder.SetOptions(alder.configure) // The new machine has no helper.
+		s.restore(backup)
+		s.resume()
+		s.push(v2)
+		s.wantState(planner.UpToDate, alder)
+
+		s.until(patience, laptop.Start().Follows(alder.Machine))
+		s.wait(noticeTime)
+		s.wantWarning("provisioning-paused")
+
+		s.ctl("helper", "none")
+		s.wantState(planner.UpToDate, s.hosts...)
+		s.wantQuiet()
+	})
+}
