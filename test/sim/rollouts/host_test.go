@@ -219,9 +219,12 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 }
 
 // secrets returns the values that the running script can read, by name.
-func (h *host) secrets() map[string]string {
+func (h *host) secrets() map[string]string { return readSecrets(h.variables("PACE_")["PROVISIONED"]) }
+
+// readSecrets returns the secrets in a folder such as $PACE_PROVISIONED.
+func readSecrets(folder string) map[string]string {
 	values := map[string]string{}
-	files, _ := filepath.Glob(filepath.Join(h.variables("PACE_")["PROVISIONED"], "secrets", "*"))
+	files, _ := filepath.Glob(filepath.Join(folder, "secrets", "*"))
 	for _, file := range files {
 		if value, err := os.ReadFile(file); err == nil {
 			values[filepath.Base(file)] = string(value)
@@ -352,6 +355,8 @@ type rootState struct {
 	Status executor.Status
 	Good   struct{ Attempt int64 } // the last one that succeeded
 	Trying struct{ Signer string }
+
+	RebootDue bool `json:"reboot_due"`
 }
 
 // stateFile is the executor's state as it was last read. A scenario reads it at each tick, and it rarely changes.

@@ -67,7 +67,7 @@ func (s *scenario) aim(name, flag string, selector fleet.Selector) (flags []stri
 
 // startWithEnvironments gives all hosts a bundle, and then gives staging its own bundle and both their own secrets.
 func (s *scenario) startWithEnvironments() {
-	s.wantExit(s.pushWith(change{name: "base", check: noDrift}, nil, 0), 0)
+	s.pushFirst()
 	s.occupy()
 	if s.Seed%8 != 7 {
 		s.addLimitedKey()
@@ -242,7 +242,7 @@ func (s *scenario) setRandomSecret() {
 	if s.random.IntN(3) == 0 {
 		s.makeBad(value, anyRole, anyRole, "web", "db")
 	}
-	s.setSecret(name, value, s.recipientsOf(name))
+	s.setSecretAt(s.clockError(), name, value, s.recipientsOf(name))
 }
 
 // secretInTemplates is a secret that every host needs, because its templates fail without it.
@@ -258,8 +258,12 @@ func (s *scenario) recipientsOf(secret string) fleet.Selector {
 }
 
 func (s *scenario) setSecret(name, value string, to fleet.Selector) *command {
+	return s.setSecretAt(0, name, value, to)
+}
+
+func (s *scenario) setSecretAt(clockError time.Duration, name, value string, to fleet.Selector) *command {
 	s.note("set the secret", name, "to", value)
-	return s.start(cli.Env{Stdin: strings.NewReader(value)}, promise{
+	return s.start(cli.Env{Stdin: strings.NewReader(value), ClockError: clockError}, promise{
 		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return to.Selects(m) },
 		isIn:  func(t *trial, _ *api.Verdict) bool { return t.secrets[name] == value },
 	}, append([]string{"secret", "set", name, "--yes", "--key=" + s.key.File}, s.aim(value, "--to", to)...)...)
@@ -314,7 +318,7 @@ func (s *scenario) setLabel(key, value string, ids ...string) *command {
 	if value == "" {
 		edit = key + "-"
 	}
-	return s.start(cli.Env{}, promise{
+	return s.start(cli.Env{ClockError: s.clockError()}, promise{
 		isFor: func(m *fleet.Member, _ *api.Verdict) bool {
 			return slices.Contains(ids, m.ID) && m.Labels[key] == value
 		},
@@ -329,7 +333,7 @@ func (s *scenario) applyRandom() {
 }
 
 func (s *scenario) applyOn(ids ...string) *command {
-	began := time.Now()
+	began, isNew := time.Now(), s.changeRow()
 	s.observe()
 	asked := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { // The command skips a host without a push.
 		m, _ := s.view.Member(id)
@@ -337,7 +341,7 @@ func (s *scenario) applyOn(ids ...string) *command {
 	})
 	s.apply = s.start(cli.Env{}, promise{
 		isFor: func(m *fleet.Member, _ *api.Verdict) bool { return slices.Contains(asked, m.ID) },
-		isIn:  func(t *trial, _ *api.Verdict) bool { return !t.began.Before(began) },
+		isIn:  func(t *trial, _ *api.Verdict) bool { return !t.began.Before(began) && isNew(t.values) },
 	}, append([]string{"apply"}, ids...)...)
 	return s.apply
 }

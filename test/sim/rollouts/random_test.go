@@ -17,7 +17,8 @@ import (
 	"pace-node/test/sim"
 )
 
-// scenario runs good and bad commands during random faults, and checks the rules in rules_test.go.
+// scenario runs good and bad commands during random faults, and checks the rules in rules_test.go and
+// random_targets_test.go.
 type scenario struct {
 	*site
 	random  *rand.Rand
@@ -39,10 +40,16 @@ type scenario struct {
 	edited       map[*host]time.Time // when somebody last edited a file on each host
 	filesChecked map[*host]string    // the id of the last attempt that checkFiles has seen
 
-	ci          *bundletest.Key // is limited to staging; nil if the fleet has none
-	answerFile  string          // the helper's answer; empty if the fleet has no helper
-	lacksHelper *host           // a voter that was started without it; may be nil
-	answerUntil time.Time       // when an unusual answer ends; zero if there is none
+	ci     *bundletest.Key // is limited to staging; nil if the fleet has none
+	helper randomHelper
+
+	unsigned  []string         // the ids of the hosts with a label from before the signing key
+	formerIDs map[*host]string // of the machines that hosts have replaced
+	releaseAt time.Time        // when the operator ends the holds; zero if there was none
+
+	compared   comparisons
+	checked    map[*host]checkpoint // of each host that is up to date
+	voterWatch sim.VoterWatch
 
 	recoveries  recoveries
 	pausedUntil time.Time // when the operator ends the pause; zero if there is none
@@ -68,11 +75,16 @@ type fault struct {
 }
 
 func TestRandomRollouts_Race(t *testing.T) {
+	compared := comparisons{}
 	sim.Seeds(t, 2, func(t *testing.T, seed uint64) {
 		sim.Run(t, func(base *sim.Sim) {
 			base.Seed = seed
 			base.Allow("") // any alert
 			s := newScenario(base, seed)
+			s.compared = compared
+			if seed%4 != 0 && s.random.IntN(3) == 0 {
+				s.labelBeforeTheKey()
+			}
 			s.wantExit(s.setSecret("password", s.name("value"), nil), 0)
 			if seed%4 != 0 {
 				s.startWithEnvironments()
@@ -93,8 +105,14 @@ func TestRandomRollouts_Race(t *testing.T) {
 				s.driftAndRepair()
 			}
 			s.checkRefusals()
+			oneOf(s, s.replaceLearner, s.loseNewerSecret, s.pushToReadOnlyDisk)()
+			s.spoilVoter()
+
+			compared["voters"] += s.voterWatch.Compared
+			compared["scenarios"]++
 		})
 	})
+	compared.wantAll(t)
 }
 
 func newScenario(base *sim.Sim, seed uint64) *scenario {
@@ -109,16 +127,18 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		records: map[*host]*record{}, breaks: map[string]string{},
 		meantFor: map[string][]fleet.Selector{}, broken: map[string][]victim{},
 		heldUntil: map[*host]time.Time{}, stagingFirst: map[string]bool{},
+		helper: randomHelper{voters: map[*host]bool{}}, formerIDs: map[*host]string{},
+		checked: map[*host]checkpoint{}, recoveries: recoveries{lostPushes: map[int64]bool{}},
 	}
+	s.voters = slices.Clone(s.hosts)
 	if seed%3 != 0 {
 		s.installHelper()
 	}
 	if seed%5 >= 2 {
-		s.recoveries = recoveries{left: 2, lostPushes: map[int64]bool{}}
+		s.recoveries.left = 2
 	}
 	s.view = s.leader().View()
 	s.onScript = s.watchScript
-	s.voters = slices.Clone(s.hosts)
 	s.UDP.Set(netsim.Knobs{Loss: oneOf(s, 0, 0.2, 0.5), MaxDelay: 50 * time.Millisecond})
 	for range 3 + s.random.IntN(3) {
 		s.invite()
@@ -132,6 +152,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		s.endFaults()
 		s.endOccupations()
 		s.endPause()
+		s.endHolds()
 		s.endUnusualAnswer()
 		s.observe()
 		s.checkVoters()
@@ -224,8 +245,11 @@ func (s *scenario) runRandomSteps() {
 		if !s.noCommands && s.random.IntN(2) == 0 {
 			s.pauseRandom()
 			oneOf(s, s.setRandomSecret, s.setRandomSecret, s.setRandomLabel, s.setRandomLabel,
-				s.rollBackRandom, s.applyRandom,
-				s.pushLimited, s.answerRandom)()
+				s.rollBackRandom, s.applyRandom, s.pushLimited, s.answerRandom, s.answerRandom,
+				s.runRandom, s.runDuringStop, s.holdRandom)()
+		}
+		if !s.noCommands && step == 0 && s.random.IntN(3) == 0 {
+			s.revertOnReadOnlyDisk()
 		}
 	}
 }
@@ -270,6 +294,11 @@ func (s *scenario) injectFault(h *host, kind string) {
 	}
 	s.faults[h] = fault{until: time.Now().Add(lasts), end: end}
 	s.victims[h]++
+}
+
+func (s *scenario) hasFaults() bool {
+	return len(s.faults) > 0 || !s.helper.answerUntil.IsZero() || !s.pausedUntil.IsZero() ||
+		time.Now().Before(s.releaseAt)
 }
 
 func (s *scenario) endFaults() {

@@ -25,9 +25,9 @@ import (
 
 // trial is what the apply of one attempt has seen.
 type trial struct {
-	bundle          string
-	labels, secrets map[string]string
-	changes         []string // all of the above, by their names in the scenario
+	bundle string
+	inputs
+	changes []string // the bundle, labels and secrets, by their names in the scenario
 
 	began     time.Time // or when it last waited to reboot, because "pacectl apply" only continues such an attempt
 	limited   bool      // the limited key had signed the bundle
@@ -45,6 +45,7 @@ type record struct {
 	beforeHold int64            // the last attempt that may have begun before its latest local hold
 	placedAt   time.Time        // no later than when its files were last placed or reverted
 	seen       map[string]bool  // the changes that any script has seen
+	scripts    int              // how many have run
 }
 
 func (s *scenario) record(h *host) *record {
@@ -86,10 +87,11 @@ func (s *scenario) violate(format string, args ...any) {
 func (s *scenario) watchScript(h *host, script string, c change) {
 	r, state := s.record(h), h.rootState()
 	r.noteSuccess(state)
+	r.scripts++
 	attempt := state.Status.Attempt
 	t := &trial{
-		bundle: c.name, labels: h.variables("PACE_LABEL_"), secrets: h.secrets(),
-		changes: append(h.inputs(), c.name), began: time.Now(),
+		bundle: c.name, changes: append(h.inputs(), c.name), began: time.Now(),
+		inputs:  inputs{h.variables("PACE_LABEL_"), h.secrets(), readValues(h.variables("PACE_")["PROVISIONED"])},
 		limited: s.ci != nil && state.Trying.Signer == s.ci.Public.Fingerprint(),
 	}
 	if attempt > r.beforeHold && time.Now().Before(s.heldUntil[h]) {
@@ -118,6 +120,8 @@ func (s *scenario) watchScript(h *host, script string, c change) {
 		s.checkCanary(h, t)
 		r.trials[attempt] = t
 		r.last = t
+		r.role = t.labels["role"]
+	case script == "apply" && state.Status.Phase == messages.Applying: // It starts over after a restart.
 		r.role = t.labels["role"]
 	}
 }
@@ -349,20 +353,17 @@ func (s *scenario) checkVoters() {
 // checkStatus compares the leader's status with what the hosts have run.
 func (s *scenario) checkStatus() {
 	leader, r := s.leader(), s.view.Rollout()
-	if !leader.Running() || !leader.Leads() || leader.View().Revision() != s.view.Revision() || r == nil {
+	if !leader.Running() || !leader.Leads() || leader.View().Revision() != s.view.Revision() {
 		return
 	}
-	current := leader.API().Rollout.Plan(s.view)
+	s.checkClaims(leader)
+	if r == nil {
+		return
+	}
 	s.checkLostPushes()
 
 	for _, h := range s.hosts {
 		m := leader.Entry(h.Machine)
-		state, _ := current.StateOf(&m)
-		if state == planner.UpToDate && m.ID != "" {
-			s.checkTarget(h, &m)
-		}
-		s.checkDrift(h, state, m.Deployment.Drift)
-
 		deployment := &m.Deployment
 		halfReverted := !deployment.HasBundle() && deployment.Attempt != 0
 		mayBeOutdated := s.view.Recovery().Predates(deployment.Attempt) // checkTarget still holds.
@@ -405,27 +406,6 @@ func (s *scenario) valueOf(secret fleet.Secret) string {
 	return s.values[secret.Digest]
 }
 
-// checkTarget checks that h's last attempt has succeeded, with its newest push, its labels and its secrets.
-func (s *scenario) checkTarget(h *host, m *fleet.Member) {
-	var r record
-	s.locked(func() { r = *s.record(h) })
-	bundle, secrets := s.view.Rollout().NewestFor(m).Origin.Message, s.secretsFor(m)
-
-	// A host keeps the labels and secrets that a recovery has lost. The status must then name newer data.
-	newer, complete := s.newerData()
-	keepsNewer := !complete || slices.ContainsFunc(newer, func(n api.NewerData) bool { return n.Kind != api.NewerPush })
-	hasInputs := func(t *trial) bool {
-		hasLabels := maps.Equal(t.labels, m.Labels) || s.differingLabel(m) != ""
-		return keepsNewer || (hasLabels && maps.Equal(t.secrets, secrets))
-	}
-
-	// A repair runs the same again, and check may pass although it has failed.
-	if r.failing || r.good.bundle != bundle || h.installed() != bundle || !hasInputs(r.good) || !hasInputs(r.last) {
-		s.Fatalf("%s is shown as up to date with %s, %v and %v. It has %s, has succeeded with %v, and has tried %v",
-			h.Name, bundle, m.Labels, secrets, h.installed(), r.good.changes, r.last.changes)
-	}
-}
-
 // settle checks that the fleet heals: once all that is bad is replaced, every host gets its target, and every command
 // ends. A person does only what the status names, and only when nothing moves any more. Each remedy must help at once.
 func (s *scenario) settle() {
@@ -457,6 +437,9 @@ func (s *scenario) settle() {
 			if fix = s.assignDifferingLabel(); fix != nil {
 				return false
 			}
+			if fix = s.chooseHelper(); fix != nil {
+				return false
+			}
 			needsRepair := func(h *host) bool { return h.hasDrifted() || (awaitsRepairs && s.hasEditedFile(h)) }
 			return len(s.commands) == 0 && !slices.ContainsFunc(s.hosts, needsRepair)
 		}
@@ -465,8 +448,9 @@ func (s *scenario) settle() {
 		if len(s.freeAt) > 0 || slices.ContainsFunc(s.hosts, works) {
 			moved = time.Now()
 		}
-		if leader == s.lacksHelper && time.Since(moved) > quiet { // The status warns about that.
-			s.giveLeaderTheHelper()
+		if s.leaderLacksHelper() && time.Since(moved) > quiet { // The status warns about that.
+			s.giveHelper(leader)
+			moved = time.Now()
 			return false
 		}
 		if s.newMachineLacksItsBundle() && time.Since(moved) > quiet {
@@ -539,6 +523,16 @@ func (s *scenario) remedyIn(status api.FleetStatus) []string {
 		if verdict.Resume != "" {
 			return append([]string{"rollout", "resume"}, verdict.ResumeAll()...)
 		}
+	}
+
+	var outdated []string
+	for _, m := range status.Members {
+		if m.ValuesOutdated != "" && !applyWaits(status, m.ID) {
+			outdated = append(outdated, m.ID)
+		}
+	}
+	if outdated != nil && skip == nil {
+		return append([]string{"apply"}, outdated...)
 	}
 
 	// Only these failures stop nothing, and are still never retried.
