@@ -2,18 +2,12 @@ package sim
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"hash/crc32"
+	"strings"
 	"time"
-
-	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/machine/statedir"
 )
 
 // NoticeTime is how long a leader may need to notice that a voter's state differs from its own.
@@ -86,24 +80,21 @@ func (m *Machine) Verdict() api.Assessment {
 func (m *Machine) IsOK() bool { return m.Verdict().Level == api.OK }
 
 // Diverge gives the voter m another state than its leader at the same revision, as a snapshot with RAM can.
-// It changes the last command in m's copy of the fleet's log.
+// It changes one command in m's copy of the fleet's log.
 func (m *Machine) Diverge(leader *Machine) {
 	m.sim.Helper()
-	m.sim.Must(leader.Write(63))
+	const stored, other = "plumless", "buckeroo" // They have the same CRC-32, so the entry stays valid.
+	_, err := leader.Propose(m.sim.Context(), fleet.Command{Payload: fleet.Audit{What: stored}})
+	m.sim.Must(err)
 	m.sim.Soon(Agree(m, leader))
+
 	m.Stop()
-
-	db, err := raftboltdb.NewBoltStore(m.Path(statedir.ConsensusDir + "/raft.db"))
-	m.sim.Must(err)
-	index, err := db.LastIndex()
-	m.sim.Must(err)
-	var entry raft.Log
-	for ; !bytes.Contains(entry.Data, JSON("63")); index-- {
-		m.sim.Must(db.GetLog(index, &entry))
+	disk := m.Disk()
+	for name, content := range disk {
+		if bytes.Contains(content, []byte(stored)) {
+			m.sim.WriteFile(m.Path(name), strings.ReplaceAll(string(content), stored, other))
+		}
 	}
-	entry.Data = bytes.ReplaceAll(entry.Data, JSON("63"), JSON("62"))
-	entry.Extensions = binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(entry.Data))
-	m.sim.Must(errors.Join(db.StoreLog(&entry), db.Close()))
-
-	m.sim.Soon(m.Start().LedBy(leader), func() bool { return m.Written() == 62 })
+	m.sim.Soon(m.Start().LedBy(leader))
+	m.sim.Equal(bytes.Contains(m.View().Snapshot(), []byte(other)), true)
 }

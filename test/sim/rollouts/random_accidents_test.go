@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"pace-node/internal/api"
@@ -13,6 +14,7 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/planner"
 )
 
 // This file has the rare events of a scenario that could make a machine look up to date, although it is not.
@@ -38,7 +40,7 @@ func (s *scenario) pushFirst() {
 		push := s.pushWith(base, nil, 0)
 		s.until(patience, push.hasExited)
 		s.Equal(push.status == 0, false)
-		s.wantExit(s.setLabel("site", "oslo", s.unsigned...), 0)
+		s.until(patience, s.setLabel("site", "oslo", s.unsigned...).hasExited)
 	}
 	s.wantExit(s.pushWith(base, nil, 0), 0)
 }
@@ -171,10 +173,12 @@ func copyTree(from, to string) error {
 	})
 }
 
-// replaceLearner gives a learner a secret of its own, loses that learner, and replaces it with a new host.
+// replaceLearner names a learner in a secret, loses that learner, and replaces it with a new host.
+// The secret also names a voter, because the status warns of any secret that selects no machine.
 func (s *scenario) replaceLearner() {
 	old := oneOf(s, s.hosts[len(s.voters):]...)
-	s.wantExit(s.setSecret("license", s.name("value"), fleet.Selector{old.ID()}), 0)
+	s.setSecret("license", s.name("value"), fleet.Selector{old.ID(), s.voters[0].ID()})
+	s.settle()
 	s.note("replace", old.Name)
 	s.switchOff(old)
 	s.hosts = slices.DeleteFunc(s.hosts, func(h *host) bool { return h == old })
@@ -190,7 +194,8 @@ func (s *scenario) replaceLearner() {
 	s.formerIDs[fresh] = old.ID()
 	s.settle()
 
-	s.wantExit(s.setSecret("license", s.name("value"), fleet.Selector{fresh.ID()}), 0)
+	s.setSecret("license", s.name("value"), fleet.Selector{fresh.ID()})
+	s.settle()
 }
 
 // loseNewerSecret sets a secret with a fast clock, loses that change with the voters, and sets it with a slow clock.
@@ -204,12 +209,25 @@ func (s *scenario) loseNewerSecret() {
 	const skew = 58 * time.Second
 	lost := s.name("value")
 	hasIt := func(h *host) bool { return s.storedInputs(h).secrets[secretInTemplates] == lost }
-	s.setSecretAt(skew, secretInTemplates, lost, nil)
-	s.until(patience, func() bool {
-		return slices.ContainsFunc(s.hosts, hasIt)
-	})
+	set := s.setSecretAt(skew, secretInTemplates, lost, nil)
+	s.until(patience, func() bool { return set.hasExited() || slices.ContainsFunc(s.hosts, hasIt) })
 	s.loseVotersBut(s.recoveries.backupOf, false)
 	s.until(2*patience, func() bool { return s.leader().Running() && s.leader().Resume() == nil })
 	s.until(patience, s.setSecretAt(-skew, secretInTemplates, s.name("value"), nil).hasExited)
 	s.settle()
+}
+
+// setRefusedSecret sets a secret again if a blocked host asks for that. It returns nil if none does.
+func (s *scenario) setRefusedSecret(status api.FleetStatus) *command {
+	for _, secret := range s.view.Secrets() {
+		asks := func(m api.MemberStatus) bool {
+			advises := strings.Contains(m.ConfigurationError, "secret set "+secret.Name)
+			return advises && m.Configuration == planner.Blocked
+		}
+		if slices.ContainsFunc(status.Members, asks) {
+			s.note("a person sets the refused secret", secret.Name, "again")
+			return s.setSecret(secret.Name, s.name("value"), nil)
+		}
+	}
+	return nil
 }

@@ -458,6 +458,12 @@ func (s *scenario) settle() {
 			fix = s.pushWith(s.goodChange(), nil, 0)
 			return false
 		}
+		if time.Since(moved) > quiet {
+			// A machine with other labels is not up to date, and neither is one that refuses a secret.
+			if fix = cmp.Or(s.setRefusedSecret(status), s.assignDifferingLabel()); fix != nil {
+				return false
+			}
+		}
 		if remedy := s.remedyIn(status); remedy != nil && time.Since(moved) > quiet {
 			if remedies[fmt.Sprint(remedy)] {
 				s.Fatalf("%v has not helped; the rollout is %+v", remedy, status.Rollout)
