@@ -83,6 +83,7 @@ bootstrap)
 	fi
 	echo "	state = running" >"$S/loaded.$label"
 	;;
+kickstart) [ ! -e "$S/no-kickstart" ] ;;
 print-disabled) [ ! -e "$S/disabled" ] || cat "$S/disabled" ;;
 esac
 `
@@ -90,6 +91,11 @@ esac
 // pacectlStub gets no answer from a node that crashes, although launchd calls that node running.
 const pacectlStub = `#!/bin/sh
 [ -e "${0%/*}/loaded.io.pace.node" ] && [ ! -e "${0%/*}/crashes.io.pace.node" ]
+`
+
+// programStub refuses a flag if a file has its name.
+const programStub = `#!/bin/sh
+[ ! -e "${0%/*}/refuses$1" ] || exit 78
 `
 
 const recorderStub = `#!/bin/sh
@@ -113,6 +119,7 @@ func newMac(t *testing.T, shell []string) *mac {
 	m := &mac{t: t, shell: shell, root: filepath.Join(t.TempDir(), "Mac HD"), stubs: t.TempDir()}
 	m.note("launchctl", launchctlStub, 0o755)
 	m.note("pacectl", pacectlStub, 0o755)
+	m.note("pace-node", programStub, 0o755)
 	m.note("dseditgroup", dseditgroupStub, 0o755)
 	recorder := strings.ReplaceAll(recorderStub, "STUBS", m.stubs)
 	m.note("sleep", recorder, 0o755)

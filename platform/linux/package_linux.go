@@ -14,7 +14,7 @@ import (
 // RunPackageFlag runs --open-firewall or --close-firewall, which only the scripts of the deb and rpm packages use.
 // For any other flag, it does nothing and returns false.
 // The scripts cannot use --install-service, because that would start a service that the administrator has disabled.
-func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
+func (s system) RunPackageFlag(flag string, stderr io.Writer) (handled bool, err error) {
 	var report host.Report
 	r := host.Registration{Name: serviceName}
 	switch flag {
@@ -27,12 +27,12 @@ func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
 		settings, _, err := config.Parse(nil, nil, s.StoredSettings, os.ReadFile)
 		if err != nil {
 			fmt.Fprintln(stderr, "pace-node: the firewall was not updated:", err)
-			return true
+			return true, nil // No node starts with such settings. In an image, they may still be incomplete.
 		}
 		r.Surfaces = settings.Surfaces()
 		r.Allow = settings.FirewallAllow
 	default:
-		return false
+		return false, nil
 	}
 
 	s.Manager.OpenFirewall(context.Background(), r, &report)
@@ -41,11 +41,11 @@ func (s system) RunPackageFlag(flag string, stderr io.Writer) bool {
 	// remove it. So --close-firewall always removes it.
 	if manager, ok := s.Manager.(systemd); ok {
 		if err := manager.updateLowPorts(context.Background(), r, &report); err != nil {
-			report.Notef("cannot update the service's right to ports below 1024: %v", err)
+			report.Failf("cannot update the service's right to ports below 1024: %v", err)
 		}
 	}
 	for _, line := range slices.Concat(report.Changes, report.Notes) {
 		fmt.Fprintln(stderr, "pace-node:", line)
 	}
-	return true
+	return true, report.Err()
 }

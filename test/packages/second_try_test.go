@@ -42,9 +42,7 @@ esac
 				status, called, output := s.run(format.script, strings.Fields(variables), argument)
 				last := i == len(tries)-1
 				enables, starts := strings.Contains(called, format.enable), strings.Contains(called, " restart")
-				repeatedByApt := format.script == "deb/postinst" && variables == ""
-				succeeds := last || repeatedByApt
-				if (status == 0) != succeeds || enables != last || starts != last {
+				if (status == 0) != last || enables != last || starts != last {
 					t.Errorf("%s, %s, try %d: status %d, enables %v, starts %v\n%s",
 						format.script, name, i+1, status, enables, starts, output)
 				}
@@ -68,15 +66,53 @@ func unstartable(t *testing.T) *scratch {
 	return s
 }
 
-func TestFailedStartDoesNotFailLaterRunsOfApt(t *testing.T) {
-	s := unstartable(t)
-	for i, try := range []struct {
-		variables string
-		status    int
-	}{{"", 1}, {"", 0}, {"PACE_NAME=birch", 1}, {"PACE_BUNDLE=1 PACE_NAME=birch", 0}} {
-		status, _, output := s.run("deb/postinst", strings.Fields(try.variables), "configure")
-		if status != try.status || !strings.Contains(output, "dpkg -i") {
-			t.Errorf("try %d: status %d\n%s", i+1, status, output)
+func TestEveryTryFailsUntilTheServiceStarts(t *testing.T) {
+	const aptSettings = "etc/apt/apt.conf.d/99pace-node-unfinished"
+	for _, arguments := range []string{"configure", "configure 0.0.1-1"} {
+		s := unstartable(t)
+		s.write("state", "failed")
+		s.write("etc/apt/apt.conf.d/other", "")
+		for _, variables := range []string{"", "", "PACE_NAME=birch", "PACE_BUNDLE=1 PACE_NAME=birch"} {
+			status, _, output := s.run("deb/postinst", strings.Fields(variables), strings.Fields(arguments)...)
+			if status == 0 || !strings.Contains(output, "dpkg -") || s.read(aptSettings) == "" {
+				t.Errorf("%s with %q: status %d\n%s", arguments, variables, status, output)
+			}
+		}
+
+		os.RemoveAll(s.dir + "/fail")
+		status, called, _ := s.run("deb/postinst", nil, strings.Fields(arguments)...)
+		if status != 0 || !strings.HasSuffix(called, start) || s.read(aptSettings) != "" {
+			t.Errorf("%s after the fix: status %d, calls %s", arguments, status, called)
+		}
+	}
+}
+
+// The deb fails if the program refuses a step. The rpm only prints the error.
+func TestRefusedStep(t *testing.T) {
+	for _, c := range []struct {
+		script, arguments, flag string
+		status                  int
+		restarts                bool
+	}{
+		{"deb/postinst", "configure", "--check-variables", 78, false},
+		{"deb/postinst", "configure 0.0.1-1", "--check-variables", 78, false},
+		{"deb/postinst", "configure", "--open-firewall", 1, true},
+		{"deb/postinst", "configure 0.0.1-1", "--open-firewall", 1, true},
+		{"deb/postinst", "configure", "--check-invite", 78, true},
+		{"rpm/post", "1", "--check-variables", 0, false},
+		{"rpm/postun", "1", "--check-variables", 0, false},
+		{"rpm/post", "1", "--open-firewall", 0, true},
+		{"rpm/post", "1", "--check-invite", 0, true},
+	} {
+		s := newScratch(t)
+		s.write(booted, "")
+		s.write("state", "active")
+		s.write("usr/bin/pace-node", "#!/bin/sh\n[ $1 != "+c.flag+" ] || exit 78\n")
+
+		status, called, output := s.run(c.script, nil, strings.Fields(c.arguments)...)
+		if status != c.status || strings.Contains(called, "restart") != c.restarts ||
+			!strings.Contains(output, "Fix the cause") || strings.Contains(output, "installed.") {
+			t.Errorf("%+v: status %d, calls %s\n%s", c, status, called, output)
 		}
 	}
 }

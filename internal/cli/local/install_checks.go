@@ -4,19 +4,20 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"os"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/client"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/machine/host"
 	"pace-node/internal/machine/statedir"
-	"pace-node/internal/provision/helper"
+	"pace-node/internal/membership/invite"
 	"pace-node/internal/util/suggest"
 )
 
-// checkBeforeInstall refuses an install that would drop a pin, or leave a running node down.
+// checkBeforeInstall refuses an install that would drop a pin.
 func (m *Machine) checkBeforeInstall(ctx context.Context) error {
 	if m.host.Unprivileged() {
 		return nil // The host tells an ordinary user to use sudo.
@@ -25,11 +26,7 @@ func (m *Machine) checkBeforeInstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
-	if err := m.checkPinIsKept(service); err != nil {
-		return err
-	}
-	return m.checkNewSettings(ctx, service)
+	return m.checkPinIsKept(service)
 }
 
 // checkFleetIsKept refuses another state directory if the service is in a fleet, and would be in none afterwards.
@@ -57,58 +54,6 @@ func (m *Machine) checkFleetIsKept(ctx context.Context) error {
 			"To give them up, first run: "+suggest.Command("sudo pacectl leave"))
 }
 
-// checkNewSettings refuses settings with which the running service would not start again, before they are stored.
-// Without a running service it checks nothing, because the settings may be for an image, which boots elsewhere.
-func (m *Machine) checkNewSettings(ctx context.Context, service host.State) error {
-	if !service.Running {
-		return nil
-	}
-
-	provision := m.Config.Provision
-	provision.Default = findServiceFile(service, provision.Default)
-
-	// Leave a file that was named earlier to the node's own check. But a node with an outdated program is not asked.
-	origin := m.Config.Origins["provision-default"]
-	wasNamedEarlier := origin == config.OriginStored || origin == config.OriginFile
-	if wasNamedEarlier && !service.Outdated {
-		provision.Default = ""
-	}
-	if _, err := helper.New(provision); err != nil {
-		remedy := "No setting was changed. Fix the cause, then run this command again."
-		if service.RootDir != "" {
-			remedy += " If a new drop-in mounts the file, first run: sudo systemctl restart " + service.Name
-		}
-		return host.WithFix(err, err.Error(), remedy)
-	}
-	return m.checkNewPorts(ctx)
-}
-
-// CheckVariablesFlag is only for the packages' scripts. See CheckPackagedVariables.
-const CheckVariablesFlag = "--check-variables"
-
-// CheckPackagedVariables is checkNewSettings for a package's install script.
-// The environment has only the settings that the script is about to store.
-func CheckPackagedVariables(ctx context.Context, h host.Host) error {
-	service, err := h.State(ctx)
-	if err != nil || !service.Running {
-		return err
-	}
-	settings, _, err := config.Parse(nil, os.LookupEnv, h.StoredSettings, os.ReadFile)
-	if err != nil {
-		return err
-	}
-	m := New(h, settings)
-
-	// Root can read files that the service cannot. A helper is left out, because a node starts without its helper.
-	// A file that is only unsafe passes, as in a first install. A refusal drops the other variables, such as a pin.
-	for _, path := range m.filesFrom(config.OriginEnv, "config", "provision-default") {
-		if err := h.CheckFile(path); err != nil && !m.serviceCanRead(service, path) {
-			return err
-		}
-	}
-	return m.checkNewSettings(ctx, service)
-}
-
 // checkTypedSettings fails if the node runs, but reports that a flag of this command does not work.
 // A setting that was stored earlier is not checked, so that a package's upgrade never fails because of it.
 func (m *Machine) checkTypedSettings(ctx context.Context) error {
@@ -134,4 +79,47 @@ func (m *Machine) checkTypedSettings(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// CheckInviteFlag runs CheckInvite. It is only for the packages' scripts.
+const CheckInviteFlag = "--check-invite"
+
+// CheckInvite fails if the fleet refuses the stored invite, and this machine is no member.
+// Silent voters are no failure, and nor is a node that does not run, because the machine may join later or elsewhere.
+func (m *Machine) CheckInvite(ctx context.Context) error {
+	const (
+		answerTimeout = 20 * time.Second // enough for an answer after one silent voter
+		approvalTime  = 5 * time.Second  // With auto-approve, a machine joins even after a refusal.
+	)
+	isMember := func() bool {
+		record, _, _ := m.readKey() // The node reports a state that cannot be read.
+		return record.Established
+	}
+	stored := m.storedInvite()
+	if stored == nil || isMember() {
+		return nil
+	}
+	if service, err := m.host.State(ctx); err != nil || !service.Running {
+		return err
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	_, err := api.Join.Call(waiting, client.Local(m.AdminPaths()...), api.JoinOptions{Invite: stored.Encode()})
+	if !api.HasCode(err, wire.CodeRefusedByRule, wire.CodeKeyInUse) || host.Poll(ctx, approvalTime, isMember) {
+		return ctx.Err()
+	}
+	refusal := api.FailureOf(err)
+	return host.NewError("the node runs, but has not joined: "+refusal.Reason,
+		"Choose a fix, and then repeat the install. To discard the invite, run \"pacectl leave\". "+
+			"To join: "+refusal.Remedy)
+}
+
+// storedInvite returns the invite that the node has yet to join with, or nil.
+func (m *Machine) storedInvite() (stored *invite.Invite) {
+	_ = m.withState(func(statedir.Options) (err error) { // An unreadable invite counts as none.
+		stored, err = invite.Load(m.Config.StateDir)
+		return err
+	})
+	return stored
 }

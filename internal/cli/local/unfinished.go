@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 
 	"pace-node/internal/machine/host"
-	"pace-node/internal/machine/statedir"
-	"pace-node/internal/membership/invite"
 )
 
 // mustFinishInstall reports whether a failed install still matters. Somebody may have fixed its cause by hand.
@@ -67,14 +65,8 @@ func (m *Machine) hasPin() bool { return m.Config.FleetID != "" || m.Config.Flag
 
 // hasInvite reports whether the node will have an invite when it starts.
 func (m *Machine) hasInvite() bool {
-	if m.Config.Join != "" || os.Getenv("PACE_JOIN") != "" {
-		return true
-	}
-
-	var stored *invite.Invite
-	err := m.withState(func(statedir.Options) (err error) {
-		stored, err = invite.Load(m.Config.StateDir)
-		return err
-	})
-	return err == nil && stored != nil
+	return m.isGivenInvite() || m.storedInvite() != nil
 }
+
+// isGivenInvite reports whether this command, or the settings, have an invite.
+func (m *Machine) isGivenInvite() bool { return m.Config.Join != "" || os.Getenv("PACE_JOIN") != "" }

@@ -99,11 +99,11 @@ func (s Service) prepare(ctx context.Context, wanted Registration, report *Repor
 }
 
 // storeAndAskNode stores the settings, and reports whether a running node uses them already.
-// The node can check only settings that are stored. If it cannot load them, the old settings are restored.
+// Only stored settings can be checked. If the node would not start with them, the old settings are restored.
 func (s Service) storeAndAskNode(
 	ctx context.Context, wanted Registration, state State, report *Report,
 ) (usesStored bool, err error) {
-	if !state.Running || state.Outdated { // An outdated program may not know a new setting.
+	if !state.Running { // The settings may be for an image, which boots elsewhere.
 		return false, s.store(wanted.Settings, report)
 	}
 
@@ -115,7 +115,7 @@ func (s Service) storeAndAskNode(
 	if err := s.store(wanted.Settings, report); err != nil {
 		return false, err
 	}
-	usesStored, refusal := wanted.usesStoredSettings(ctx)
+	usesStored, refusal := askNode(ctx, wanted, state)
 	if refusal == nil {
 		return usesStored, nil
 	}
@@ -127,10 +127,26 @@ func (s Service) storeAndAskNode(
 		}
 		*report = before
 	}
-	return false, WithFix(refusal, refusal.Error(),
-		"No flag was stored, and the node still runs. Before the next boot, fix the cause and repeat this command. "+
-			"To remove a wrong setting, add its flag to this command, with the value none. "+
-			"If your fix needs a restart, as a new group or drop-in does, first run: "+state.Stop)
+	return false, refusal
+}
+
+// askNode reports whether the running node uses the stored settings. It fails if a restart would leave the node down.
+func askNode(ctx context.Context, wanted Registration, state State) (usesStored bool, err error) {
+	if err := wanted.checkRestart(ctx, state); err != nil {
+		return false, err
+	}
+	if state.Outdated { // An outdated program may not know a new setting.
+		return false, nil
+	}
+
+	usesStored, err = wanted.usesStoredSettings(ctx)
+	if err != nil {
+		return false, WithFix(err, err.Error(),
+			"No flag was stored, and the node still runs. Before the next boot, fix the cause and repeat this command. "+
+				"To remove a wrong setting, add its flag to this command, with the value none. "+
+				"If your fix needs a restart, as a new group or drop-in does, first run: "+state.Stop)
+	}
+	return usesStored, nil
 }
 
 // register defines the service. Like the settings, its changes take effect only after a restart.

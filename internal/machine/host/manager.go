@@ -18,7 +18,8 @@ type Manager interface {
 	Prepare(ctx context.Context, r Registration, report *Report) error
 	// Register creates or updates the service, and enables it. It leaves a running service running.
 	Register(ctx context.Context, r Registration, report *Report) error
-	// OpenFirewall reports failures as notes, because a policy may manage the firewall.
+	// OpenFirewall reports a failure with Report.Failf if the administrator has asked for the rules, as on Linux.
+	// Other systems get rules without being asked. They only add a note, because a policy may manage the firewall.
 	OpenFirewall(ctx context.Context, r Registration, report *Report)
 	// Restart starts or restarts the service, and waits until it runs.
 	Restart(ctx context.Context, name string) error
@@ -56,6 +57,9 @@ type Registration struct {
 	// CheckStateDir may refuse a StateDir that the Manager has accepted, before any setting is stored. It may be nil.
 	CheckStateDir func(context.Context) error
 
+	// CheckRestart refuses the stored settings if the running service would not start with them again. It may be nil.
+	CheckRestart func(context.Context, State) error
+
 	// BeforeStart has the steps that run after the service's account is created.
 	// If a step records a change, the service is restarted.
 	BeforeStart []func(*Report) error
@@ -66,6 +70,13 @@ type Registration struct {
 	// UsesStoredSettings asks the running node. The answer is false after an edit by hand, or after an install that
 	// was interrupted before its restart. An error means that the node would not start again. Tests may leave it nil.
 	UsesStoredSettings func(context.Context) (bool, error)
+}
+
+func (r Registration) checkRestart(ctx context.Context, state State) error {
+	if r.CheckRestart == nil {
+		return nil
+	}
+	return r.CheckRestart(ctx, state)
 }
 
 func (r Registration) usesStoredSettings(ctx context.Context) (bool, error) {
@@ -86,7 +97,7 @@ type State struct {
 	Offline            bool   // the service manager is not running, as in an image build
 	OfflineNote        string // what that means for the service, if the next boot may not start it
 	Start, Stop, Log   string // commands to suggest
-	RootDir            string // shows "/" as the running service sees it; "" if the service has no sandbox
+	ProcessDir         string // the running service's folder in /proc; "" if the service has no sandbox
 
 	Unfinished *UnfinishedInstall // nil unless the package's first install has failed
 }

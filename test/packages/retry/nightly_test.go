@@ -30,6 +30,11 @@ func bootBesideFleet(t *testing.T) (leader, h *kit.Host) {
 	return hosts[0], hosts[1]
 }
 
+// failsAptRuns checks that apt keeps failing while the deb's install is not finished.
+func failsAptRuns(h *kit.Host, format string) {
+	h.Try(laterAptRun).Exits(map[string]int{"deb": 100, "rpm": 0}[format])
+}
+
 // advisedCommand returns the command that a failed install has advised, with its placeholders filled in.
 func advisedCommand(t *testing.T, failed kit.Result, variables, file string) string {
 	t.Helper()
@@ -74,7 +79,7 @@ func TestPackageAfterADamagedInvite(t *testing.T) {
 			h.ServiceIs("disabled", "inactive")
 
 			// An unattended upgrade runs the package's script without any variable.
-			h.Run(laterAptRun, "dpkg --audit >/root/audit", "test ! -s /root/audit")
+			failsAptRuns(h, format)
 			failed = h.Try(advisedCommand(t, failed, "", file))
 			h.ServiceIs("disabled", "inactive")
 
@@ -95,7 +100,7 @@ func TestPackageAfterAFailedStart(t *testing.T) {
 			file := h.Package(kit.New, format)
 			h.Write(options, "nmae: birch")
 			failed := h.Try(install + file)
-			h.Run(laterAptRun)
+			failsAptRuns(h, format)
 
 			h.Write(options, "name: birch")
 			h.Run(advisedCommand(t, failed, "", file))
@@ -122,7 +127,8 @@ func TestAdviceKeepsThePinOfAFailedInstall(t *testing.T) {
 					t.Errorf("%s advises %s, but status advises %s", command, other, advice)
 				}
 			}
-			h.Run("pace-node --uninstall-service", laterAptRun)
+			h.Run("pace-node --uninstall-service")
+			failsAptRuns(h, format)
 			h.ServiceIs("disabled", "inactive")
 
 			h.Run(advice)
@@ -148,7 +154,7 @@ func TestPackageAfterAStoredTypo(t *testing.T) {
 			h := kit.Boot(t)
 			file := h.Package(kit.New, format)
 			h.Try("PACE_LISTEN=10.9.9.9:6674 " + install + file)
-			h.Run(laterAptRun)
+			failsAptRuns(h, format)
 
 			h.Run(advisedCommand(t, h.Try("pacectl status"), "PACE_LISTEN=10.79.0.1:6674", file))
 			h.Await("listen", "10.79.0.1:6674")

@@ -62,7 +62,8 @@ func TestEnablingByHandDoesNotLoseThePinLater(t *testing.T) {
 	failToInstall(h, pin, "deb")
 	h.Try("systemctl enable --now pace-node").Fails()
 
-	h.Run("pace-node --uninstall-service", laterAptRun)
+	h.Run("pace-node --uninstall-service")
+	failsAptRuns(h, "deb")
 	h.Try("systemctl enable --now pace-node").Fails()
 
 	h.Run("echo PACE_FLEET_ID="+pin+" >>"+settings, "systemctl start pace-node")

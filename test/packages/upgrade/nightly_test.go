@@ -126,6 +126,19 @@ exec $good "$@"`
 	pushBadVersionsAndAGoodOne(t, "exit 78", crashesLater)
 }
 
+func TestExampleStopsNoNodeThatCouldNotStartAgain(t *testing.T) {
+	const started = "systemctl show -p InvocationID pace-node"
+	s := newSite(t, (*kit.Host).Install)
+	before := s.canary.Run("echo PACE_LISTEN=1 >>/etc/default/pace-node", started).Output
+	deb := s.voter.Package(kit.New, "deb")
+	s.push(deb, "").Exits(1)
+	s.canary.Run(started).Prints(before)
+
+	s.canary.Run("sed -i /^PACE_LISTEN=1/d /etc/default/pace-node")
+	s.push(deb, "").Exits(0)
+	s.wantVersion(kit.New)
+}
+
 // pushBothForms pushes a version as a deb and as a bare program.
 func (s site) pushBothForms(version string) kit.Result {
 	s.voter.Run("install -D " + s.voter.Program(version) + " " + bareProgram)
