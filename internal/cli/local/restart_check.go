@@ -70,9 +70,9 @@ func checkRestart(
 
 	remedy := "The node still runs, and no new setting was stored. "
 	if tried {
-		remedy += "If a new drop-in or group is the fix, restart the service first. "
+		remedy += "It sees no files in /home, /root or /tmp, and gets a new drop-in or group only after a restart. "
 	}
-	return host.NewError("the service would not start again: "+failure.Reason, remedy+failure.Remedy)
+	return host.NewError("the service would not start again: "+failure.Reason, remedy+"To fix it: "+failure.Remedy)
 }
 
 func tryInSandbox(

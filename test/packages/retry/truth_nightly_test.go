@@ -3,7 +3,6 @@
 package retry
 
 import (
-	"regexp"
 	"testing"
 
 	"pace-node/test/packages/kit"
@@ -44,12 +43,14 @@ func TestUpgradeStopsNoNodeForOneThatCannotStart(t *testing.T) {
 			} {
 				h.Run(edit)
 				failed = failsToInstall(h, format, install)
-				t.Log(failed.Output)
 				h.Try("pace-node --install-service").Fails()
 				h.Run(invocation).Prints(before)
 			}
 
-			advice := regexp.MustCompile(`sudo (dpkg --configure|systemctl restart) .*`).FindString(failed.Output)
+			advice := finishDeb
+			if format == "rpm" {
+				advice = advisedCommand(t, failed, "", h.Package(kit.New, format))
+			}
 			h.Run("chmod 644 "+settings, advice, invocation).Omits(before)
 
 			// A drop-in may make a setting work.
@@ -81,16 +82,17 @@ func TestInstallFailsWithoutItsFirewallRules(t *testing.T) {
 	const record = "/etc/pace-node/firewall-rules"
 	h := kit.Boot(t)
 	install := "dpkg -i " + h.Package(kit.New, "deb")
-	h.Run("chmod +x /usr/sbin/ufw", "sed -i s/^IPV6=.*/IPV6=no/ /etc/default/ufw", "ufw --force enable")
+	h.Run("chmod +x /usr/sbin/ufw", "chmod -x /usr/bin/firewall-offline-cmd")
+	h.Run("sed -i s/^IPV6=.*/IPV6=no/ /etc/default/ufw", "ufw --force enable")
 
-	t.Log(h.Try("PACE_FIREWALL_ALLOW=fd00::/8 " + install).Fails().Output)
+	h.Try("PACE_FIREWALL_ALLOW=fd00::/8 " + install).Fails()
 	h.ServiceIs("enabled", "active")
 	failsAptRuns(h, "deb")
 	h.Try("pace-node --install-service").Exits(1)
 	h.Run("PACE_FIREWALL_ALLOW=10.0.0.0/8 "+install, "ufw status").Contains("10.0.0.0/8")
 
 	h.Run("rm "+record, "mkdir "+record)
-	t.Log(h.Try("pace-node --install-service --listen=:7000").Exits(1).Output)
+	h.Try("pace-node --install-service --listen=:7000").Exits(1).Contains(record)
 	h.Try(install).Fails().Contains(finishDeb)
 	h.Run("rmdir "+record, finishDeb, "ufw status").Contains("7000/tcp")
 
@@ -99,6 +101,17 @@ func TestInstallFailsWithoutItsFirewallRules(t *testing.T) {
 	h.Try("pace-node --install-service --firewall-allow=fd00::/8").Exits(1)
 	h.Try(install).Fails()
 	h.Run("dpkg -P pace-node", laterAptRun, "find /etc -name '*pace-node*' -type f").Prints()
+}
+
+func TestStoppedFirewalldFailsNoInstall(t *testing.T) {
+	h := kit.Boot(t)
+	h.Run("chmod +x /usr/bin/firewall-cmd")
+	h.Install(kit.New, "PACE_FIREWALL_ALLOW=10.0.0.0/8")
+	h.Run("pace-node --install-service --listen=:7000", "grep 7000 /etc/firewalld/zones/public.xml")
+
+	// Nor does a firewall that was removed since.
+	h.Run("rm /usr/bin/firewall-cmd /usr/bin/firewall-offline-cmd")
+	h.Install(kit.New)
 }
 
 func TestRefusedInviteFailsTheInstall(t *testing.T) {
@@ -117,7 +130,6 @@ func TestRefusedInviteFailsTheInstall(t *testing.T) {
 	leader.Until(kit.KnowsLeader)
 
 	failed := h.Try(usedUp + " apt-get -qy install " + file).Exits(100)
-	t.Log(failed.Output)
 	h.Try("apt-get -qy install " + file).Exits(100)
 	h.Try(usedUp + " pace-node --install-service").Exits(1)
 	h.Run("pacectl leave --yes", advisedCommand(t, failed, "", file), "dpkg -P pace-node")
@@ -155,7 +167,7 @@ apt-get -q update`)
 
 	h.Write(options, "nmae: birch")
 	h.Try("dpkg -i " + h.Package(kit.New, "deb")).Fails()
-	t.Log(h.Try("unattended-upgrade -v").Output)
+	h.Try("unattended-upgrade")
 	h.Run("dpkg-query -W -f '${Version} ${db:Status-Status}\n' first second third").
 		Prints("2 installed", "2 installed", "2 installed")
 	failsAptRuns(h, "deb")
