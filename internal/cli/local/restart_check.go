@@ -37,8 +37,15 @@ type sandbox interface {
 }
 
 // CheckPackagedRestart fails if the service runs, and would not start again with this program.
-// The environment has only the settings that the package's script is about to store.
+// The environment has only the settings that the package's script is about to store. They need a safe file.
 func CheckPackagedRestart(ctx context.Context, h host.Host) error {
+	storesSettings := len(config.IgnoredByInstall(os.LookupEnv)) > 0
+	if inFile, ok := h.(settingsInFile); ok && storesSettings {
+		if err := (host.EnvFile{Path: inFile.SettingsFile()}).CheckLink(); err != nil {
+			return err
+		}
+	}
+
 	service, err := h.State(ctx)
 	if err != nil || !service.Running {
 		return err

@@ -122,6 +122,9 @@ func (f EnvFile) Write(values map[string]string) error {
 	if info, err := os.Stat(f.Path); err == nil && !info.Mode().IsRegular() {
 		return errors.New("it is not a regular file. If it is a link, delete that link, and try again")
 	}
+	if err := f.checkWrite(); err != nil {
+		return err
+	}
 
 	entries, err := f.parse()
 	if err != nil {

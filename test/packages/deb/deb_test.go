@@ -118,7 +118,11 @@ func TestSeedAtInstall(t *testing.T) {
 	h.Run("ln -sf /dev/null " + settings)
 	h.Try("pace-node --install-service --fleet-seed=10.79.0.44").Exits(1)
 	h.Try("PACE_FLEET_SEED=10.79.0.44 dpkg -i " + h.Package(kit.New, "deb")).Exits(1)
-	h.Run("test -c /dev/null", "rm "+settings, "PACE_FLEET_SEED=10.79.0.44 dpkg --configure -a")
+	// A user can redirect a link in their own folder to any file.
+	h.Run("install -d -o nobody /srv/user", "touch /srv/target", "ln -s /srv/target /srv/user/link")
+	h.Try("ln -sf /srv/user/link "+settings, "PACE_FLEET_SEED=10.79.0.44 dpkg --configure -a").Exits(1)
+	h.Run("test -c /dev/null", "test ! -s /srv/target")
+	h.Run("rm "+settings, "PACE_FLEET_SEED=10.79.0.44 dpkg --configure -a")
 	h.HasSeeds("10.79.0.44:6674")
 
 	h.Run("dpkg -P pace-node", `test -z "$(debconf-show pace-node)"`)
