@@ -32,8 +32,9 @@ func (system) RunLikeService(ctx context.Context, service host.State, flag strin
 	// This link leads to the program even if the sandbox hides its folder.
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
 	cmd.Args = slices.Concat([]string{serviceName, flag}, splitAtNull(arguments)[1:])
-	cmd.Env = []string{}                                                          // With nil, it would get all of root's variables.
-	for _, variable := range slices.Concat(variables, splitAtNull(environment)) { // The last value counts.
+	cmd.Env = []string{} // With nil, it would get all of root's variables.
+	// Of two values for one variable, the last one counts.
+	for _, variable := range slices.Concat(variables, splitAtNull(environment)) {
 		if strings.HasPrefix(variable, "PACE_") || strings.HasPrefix(variable, "PATH=") {
 			cmd.Env = append(cmd.Env, variable)
 		}

@@ -142,8 +142,8 @@ func askNode(ctx context.Context, wanted Registration, state State) (usesStored 
 	usesStored, err = wanted.usesStoredSettings(ctx)
 	if err != nil {
 		return false, WithFix(err, err.Error(),
-			"No flag was stored, and the node still runs. Before the next boot, fix the cause and repeat this command. "+
-				"To remove a wrong setting, add its flag to this command, with the value none. "+
+			"No flag was stored, and the node still runs. Before the next boot, fix the cause and repeat this "+
+				"command. To remove a wrong setting, add its flag to this command, with the value none. "+
 				"If your fix needs a restart, as a new group or drop-in does, first run: "+state.Stop)
 	}
 	return usesStored, nil

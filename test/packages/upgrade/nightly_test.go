@@ -135,7 +135,7 @@ func TestExampleStopsNoNodeThatCouldNotStartAgain(t *testing.T) {
 	s.canary.Run(started).Prints(before)
 
 	s.canary.Run("sed -i /^PACE_LISTEN=1/d /etc/default/pace-node")
-	s.push(deb, "").Exits(0)
+	s.push(deb, "--yes").Exits(0)
 	s.wantVersion(kit.New)
 }
 
