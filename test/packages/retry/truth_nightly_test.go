@@ -100,7 +100,8 @@ func TestInstallFailsWithoutItsFirewallRules(t *testing.T) {
 	h.Run("ufw disable", "pace-node --install-service --listen=:7001", install)
 	h.Try("pace-node --install-service --firewall-allow=fd00::/8").Exits(1)
 	h.Try(install).Fails()
-	h.Run("dpkg -P pace-node", laterAptRun, "find /etc -name '*pace-node*' -type f").Prints()
+	h.Run("dpkg -P pace-node", laterAptRun)
+	h.Run("find /etc -name '*pace-node*' -type f").Prints()
 }
 
 func TestStoppedFirewalldFailsNoInstall(t *testing.T) {
