@@ -159,8 +159,12 @@ func (s *Service) LackingLabels(v *fleet.View, m *fleet.Member) (keys []string) 
 	if mismatch := s.LabelMismatch(m); mismatch != nil {
 		return mismatch.Keys
 	}
-	// A machine with a bundle may have newer labels than a recovered fleet, so wait for its report.
-	if reported, _ := s.reportedLabels(m); reported != nil || hasFleetsBundle(m) {
+	if reported, _ := s.reportedLabels(m); reported != nil {
+		return nil
+	}
+	// Wait for the report of a machine with a bundle, if it probably has its labels. It may have newer labels than a
+	// recovered fleet. And the labels of its invite need no signature.
+	if hasFleetsBundle(m) && (v.Recovered() || m.Relabeled == 0) {
 		return nil
 	}
 

@@ -3,6 +3,7 @@ package rollouts
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
@@ -115,5 +116,22 @@ func TestMachineWithABundleAndOtherLabelsIsNotUpToDate(t *testing.T) {
 		s.wantRole(birch, "db")
 		s.wantExit(s.startPush(v2), 0)
 		s.wantExit(s.pacectl("apply", birch.Name), 0)
+	})
+}
+
+func TestLabelsAreSignedForAnOfflineMachineThatHasNotReported(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		alder, laptop := s.hosts[0], s.hosts[1]
+		s.rollOut(v1)
+		s.mislabel(laptop, "role", "db")
+		s.wantOtherRole(laptop, "")
+		laptop.Stop()
+		alder.Restart(alder.configure) // The leader forgets the machine's report.
+		s.Soon(alder.Leads)
+		s.wait(time.Minute)
+
+		s.label(s.key, config.ExitDeferred, "--all", "--sign")
+		laptop.Start()
+		s.wantRole(laptop, "db")
 	})
 }
