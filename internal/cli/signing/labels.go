@@ -16,6 +16,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/suggest"
 )
 
 // maxBatchBytes limits the ids and names in one signed change. That leaves 5 KiB for labels and signature.
@@ -43,7 +44,8 @@ func (l *LabelSigner) Requests(
 
 	members = f.InTurn(members) // Each batch begins to roll out when it arrives.
 	if !requirements.Required && l.KeyFile == "" {
-		s.UI.Note("this fleet has no signing key, so the labels are not signed. A helper sees them, but no bundle will")
+		s.UI.Note("this fleet has no signing key, so the labels are not signed. A helper sees them. " +
+			"Before a first push, run: " + suggest.SignLabels)
 		for _, batch := range inBatches(change, members) {
 			requests = append(requests, api.LabelRequest{Unsigned: batch.LabelEdit})
 		}
