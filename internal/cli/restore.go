@@ -134,10 +134,15 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 		t.Line("No backup holds a signing key. If the fleet has one, keep it too.")
 		t.Line("Without a signing key, a restore needs a login on every machine.")
 	})
-	if err == nil && doc.Incomplete {
+	switch { // The same statuses as those of the command that made the backup.
+	case err != nil:
+		return err
+	case doc.Incomplete:
 		return ui.ExitStatus(config.ExitFailed)
+	case len(doc.Gaps) > 0:
+		return ui.ExitStatus(config.ExitDeferred)
 	}
-	return err
+	return nil
 }
 
 // refuseWorkingFleet fails if one of the backup's voters has a leader, unless force is set.
