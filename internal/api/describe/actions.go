@@ -92,6 +92,7 @@ func routineActions(m *api.MemberStatus) []Action {
 	hasNoBundle := m.Configuration == planner.Unconfigured || m.Configuration == planner.Skipped
 	switch {
 	case startsNoAttempt(m), m.Configuration == planner.Applying, hasNoBundle && !m.UsesHelper():
+	case m.LabelMismatch != nil: // "pacectl apply" fails until the labels are signed.
 	case m.Configuration == planner.UpToDate:
 		actions = append(actions, Action{Name: Apply, Button: "Apply again"})
 	default:

@@ -1,10 +1,13 @@
 package describe
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"pace-node/internal/api"
 	"pace-node/internal/planner"
+	"pace-node/internal/util/suggest"
 )
 
 func applyActions(m api.MemberStatus) (names string) {
@@ -49,6 +52,26 @@ func TestEachWarningOfAMachineThatIsUpToDateHasAFinding(t *testing.T) {
 		m.Configuration = planner.UpToDate
 		if got := All(&m); got.State.Tone != Warn || len(got.Findings) != 1 {
 			t.Errorf("%+v", got)
+		}
+	}
+}
+
+func TestLabelsThatDifferHaveOneAdviceAndNoButtonThatCannotEndThem(t *testing.T) {
+	mismatch := &api.LabelMismatch{Keys: []string{"role"}}
+	for _, test := range []struct {
+		state          planner.State
+		cause, actions string
+	}{
+		{planner.Blocked, mismatch.Explain(), ""},
+		{planner.Outdated, mismatch.Explain(), ""},
+		{planner.Failed, "apply exited with status 1", Apply},
+	} {
+		m := api.MemberStatus{Configuration: test.state, ConfigurationError: test.cause, LabelMismatch: mismatch}
+		if got := applyActions(m); got != test.actions {
+			t.Errorf("%q has the actions %q", test.state, got)
+		}
+		if got := fmt.Sprint(All(&m).Findings); strings.Count(got, suggest.SignLabels) != 1 {
+			t.Errorf("%q has the findings %s", test.state, got)
 		}
 	}
 }

@@ -80,8 +80,9 @@ func findings(m *api.MemberStatus) (found []Finding) {
 			drift.Advice = suggest.EndUnlistedDrift
 		}
 	}
-	if m.LabelMismatch != nil {
-		warn("labels-differ", "Its labels differ", "Its scripts see "+m.LabelMismatch.String(), Action{})
+	if m.LabelMismatch != nil && cause != m.LabelMismatch.Explain() {
+		labels := warn("labels-differ", "Its labels differ", "Its scripts see "+m.LabelMismatch.String(), Action{})
+		labels.Advice = "To sign the fleet's labels, run: " + suggest.SignLabels
 	}
 	if m.AppliedName != "" {
 		warn("renamed", "It was renamed", "Its scripts last ran with the name "+m.AppliedName, UseNewName(m))
