@@ -14,10 +14,16 @@ import { Rollout } from './rollout.jsx';
 import { canChange, followAddress, machineWith, refresh, signOut, store } from './store.js';
 
 function Verdict({ items }) {
-  const { leader, verdict, summary } = store.fleet;
+  const { node, leader, verdict, summary } = store.fleet;
   if (store.lost) return <p id="lost" class="bad"><NoConnection /> This is how things were then.</p>;
   const needs = items.length > 0 && `${count(items.length, 'thing needs', 'things need')} your attention.`;
-  if (!leader) return <p class="bad"><strong>The fleet has no leader.</strong> Changes wait until it has one.</p>;
+  if (!leader) { // The other machines may have one.
+    return (
+      <p class="bad">
+        <strong>{node.name} reaches no leader.</strong> Changes have to wait, and this page may be out of date.
+      </p>
+    );
+  }
   if (verdict.level === 'critical') return <p class="bad">There is a problem. <strong>{needs}</strong></p>;
   if (verdict.level === 'warning') return <p class="warn">Working, but with a warning. <strong>{needs}</strong></p>;
   if (needs) return <p>Working normally. <strong>{needs}</strong></p>;

@@ -75,3 +75,12 @@ func TestLabelsThatDifferHaveOneAdviceAndNoButtonThatCannotEndThem(t *testing.T)
 		}
 	}
 }
+
+func TestAllIsUpToDateOnlyWithALeader(t *testing.T) {
+	if got := Caveat(&api.FleetStatus{Leader: &api.Machine{}}); got != "" {
+		t.Errorf("a healthy fleet has the caveat %q", got)
+	}
+	if Caveat(&api.FleetStatus{}) == "" {
+		t.Error("a machine without a leader has no caveat")
+	}
+}

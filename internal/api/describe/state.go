@@ -104,9 +104,11 @@ func Hold(m *api.MemberStatus) string {
 	return strings.TrimSuffix(text+": "+m.Hold.Reason, ": ") // The reason may be empty.
 }
 
-// Caveat is what must follow "all machines are up to date" if State has a warning for some of them. It may return "".
+// Caveat is what must follow "all machines are up to date" if that is not the whole truth. It may return "".
 func Caveat(status *api.FleetStatus) string {
 	switch {
+	case status.Leaderless():
+		return "as far as this machine knows without a leader"
 	case conditions.LabelsDiffer.In(status.Conditions):
 		return "but labels differ"
 	case conditions.FilesDrifted.In(status.Conditions):
