@@ -25,8 +25,8 @@ func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.PublicKey) }
 
 // String returns the key as the line of a .pub file, without the newline. It leaves out the limit.
 func (k Key) String() string {
-	// MarshalAuthorizedKey ends with a newline. OneLine turns that into the space before the comment.
-	return OneLine(string(ssh.MarshalAuthorizedKey(k.PublicKey)) + k.Comment)
+	// MarshalAuthorizedKey ends with a newline. keyText turns that into the space before the comment.
+	return keyText(string(ssh.MarshalAuthorizedKey(k.PublicKey)) + k.Comment)
 }
 
 // ParseKey parses the content of a .pub file: exactly one key, without authorized_keys options.
@@ -37,7 +37,7 @@ func ParseKey(line []byte) (Key, error) {
 	if err != nil || !isOneBareKey {
 		return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub")
 	}
-	return Key{PublicKey: key, Comment: OneLine(comment)}, CheckKeyType(key)
+	return Key{PublicKey: key, Comment: keyText(comment)}, CheckKeyType(key)
 }
 
 // MarshalText returns the key's line in a signer list or a file of trusted keys.
@@ -72,7 +72,15 @@ func IndexKey(keys []Key, fingerprint string) int {
 	return slices.IndexFunc(keys, func(k Key) bool { return k.Fingerprint() == fingerprint })
 }
 
+// keyText is like OneLine, but also replaces joiners. A key's name is part of signed lists that every version
+// compares, so this rule is part of their format.
+func keyText(s string) string {
+	words := strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	return strings.ToValidUTF8(strings.Join(words, " "), "")
+}
+
 // OneLine replaces each run of spaces and unprintable characters with one space.
+// It keeps the joiners of words and emoji.
 func OneLine(s string) string {
 	s = display.Replace(strings.ToValidUTF8(s, ""), unicode.IsPrint, func(string) string { return " " })
 	return strings.Join(strings.Fields(s), " ")
