@@ -6,6 +6,7 @@ package review
 
 import (
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 
@@ -217,33 +218,49 @@ func (c comparison) notOwnDraft(names []string) []string {
 		return nil
 	}
 	source := c.source()
-	head := c.packed.VersionsAt(pack.Head, names)
-	isClean := func(name string) bool { return head.Has(name, c.folder[name]) }
-
 	if c.cameFromHere(source) {
 		// She may edit a file again, or take her edit back. But git can also drop an edit on the way to other work.
+		head := c.packed.VersionsAt(pack.Head, names)
 		stash := c.packed.VersionsAt(pack.Stash, names)
 		var before pack.Versions
 		if c.packed.Origin.Commit != source.Commit {
 			before = c.packed.VersionsAt(source.Commit, names)
 		}
 		return slicesx.Filter(names, func(name string) bool {
-			return before.Has(name, c.folder[name]) || (isClean(name) && stash.Has(name, c.running[name]))
+			return before.Has(name, c.folder[name]) || (head.Has(name, c.folder[name]) && stash.Has(name, c.running[name]))
 		})
 	}
-	if !c.isOwnBeforeNote(source) && !(c.isOwn(source) && source.Limited) {
+	if !c.isFromPipeline(source) {
 		return names
 	}
 
-	// A pipeline makes the same files again in each of its clones. Their names may have a version, as in app-1.2.deb.
+	// Without the running commit, a clone cannot tell its files from uncommitted ones. If a build explains why the push
+	// had uncommitted changes, the push counts as that commit.
+	if c.packed.IsShallow() && !c.packed.KnowsCommit(source.Commit) && c.packed.Origin.Uncommitted {
+		files := slicesx.Filter(slices.Collect(maps.Keys(c.running)), isFile)
+		if len(c.notMadeAgain(files)) < len(files) {
+			return nil
+		}
+	}
+	return c.notMadeAgain(names)
+}
+
+// isFromPipeline reports whether a push may come from an earlier job of the pipeline that is pushing now.
+func (r *Folder) isFromPipeline(push api.Pushed) bool {
+	return r.isOwnBeforeNote(push) || (r.isOwn(push) && push.Limited)
+}
+
+// notMadeAgain strikes out the files that are uncommitted here too, because a pipeline builds them in each clone.
+// Their names may have a version, as in app-1.2.deb.
+func (c comparison) notMadeAgain(names []string) []string {
+	head := c.packed.VersionsAt(pack.Head, slices.Concat(names, c.changes.added))
 	kindOf := func(name string) string { return path.Dir(name) + "/*" + path.Ext(name) }
 	made := map[string]bool{}
-	committed := c.packed.VersionsAt(pack.Head, c.changes.added)
 	for _, name := range c.changes.added {
-		made[kindOf(name)] = made[kindOf(name)] || committed.Has(name, "")
+		made[kindOf(name)] = made[kindOf(name)] || head.Has(name, "")
 	}
 	return slicesx.Filter(names, func(name string) bool {
-		return isClean(name) && !(c.folder[name] == "" && made[kindOf(name)])
+		return head.Has(name, c.folder[name]) && !(c.folder[name] == "" && made[kindOf(name)])
 	})
 }
 

@@ -35,8 +35,10 @@ func (h *history) differenceFrom(push api.Pushed, files []signed.File) (_ differ
 func (d difference) files() []string {
 	names := slices.Concat(d.added, d.changed, d.removed)
 	slices.Sort(names)
-	return slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "/") })
+	return slicesx.Filter(names, isFile)
 }
+
+func isFile(name string) bool { return !strings.HasSuffix(name, "/") }
 
 // only returns the part of d that has these names.
 func (d difference) only(names []string) difference {
