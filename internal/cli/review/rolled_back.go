@@ -57,6 +57,11 @@ func (c comparison) returning(rollback api.Pushed, names []string) (returning []
 			same = c.notAgain(bad, rollback, same)
 			edited = without(edited, c.notIn(rollback, edited)) // A later change to the file was the repair.
 		}
+		if c.isRebuilt(bad, rollback) {
+			gone := slicesx.Filter(same, func(name string) bool { return c.folder[name] == "" })
+			same = without(same, without(gone, c.notMadeAgain(gone)))
+			edited = c.notMadeAgain(edited)
+		}
 		if len(edited) > 0 && (stillRuns || c.hasHad(bad)) {
 			returning = append(returning, c.notRestored(bad, rollback, edited)...)
 		}
@@ -64,6 +69,21 @@ func (c comparison) returning(rollback api.Pushed, names []string) (returning []
 	}
 	slices.Sort(returning)
 	return returning
+}
+
+// isRebuilt reports whether a pipeline has built its files again after a revert. A build seldom gives the same content
+// twice, so the proof is another file of the bad push, which has its restored content.
+func (c comparison) isRebuilt(bad, rollback api.Pushed) bool {
+	if !c.inGit() || !bad.Uncommitted || c.packed.Origin.Commit == bad.Commit || !c.isFromPipeline(bad) {
+		return false
+	}
+	restored := c.digestsOf(rollback)
+	for name, digest := range c.digestsOf(bad) {
+		if restored[name] != "" && restored[name] != digest && restored[name] == c.folder[name] {
+			return true
+		}
+	}
+	return false
 }
 
 // undoneBy returns the pushes that a rollback took back, newest first.
