@@ -59,6 +59,10 @@ func (r *Folder) undoesPush() (reasons []string) {
 			reasons = append(reasons, undo(push, "merged it by hand", names), c.advice())
 		}
 	}
+	if len(reasons) > 0 && r.packed.IsShallow() {
+		reasons = append(reasons,
+			"This clone is shallow, so it may hide a revert or a merge. To get its history, run: git fetch --unshallow")
+	}
 	return reasons
 }
 

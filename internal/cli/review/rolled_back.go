@@ -127,9 +127,6 @@ func (c comparison) notRestored(bad, rollback api.Pushed, names []string) []stri
 
 // notAgain is notRestored for a rollback that a push has replaced. Each of the names has its bad content.
 func (c comparison) notAgain(bad, rollback api.Pushed, names []string) []string {
-	if len(names) == 0 || (c.packed.IsShallow() && !c.packed.KnowsCommit(bad.Commit)) {
-		return nil
-	}
 	names = c.notRestored(bad, rollback, names)
 
 	// Ask only once: the content may have been pushed again on purpose.
