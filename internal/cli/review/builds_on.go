@@ -159,7 +159,21 @@ func (c comparison) neverHad(names []string) []string {
 			return c.notCommitted(names, push)
 		}
 	}
+
+	// Otherwise only the files can tell. If a file is as in the operator's last push, it lacks the colleague's change.
+	source := c.source()
+	for _, push := range c.earlier() {
+		if !c.isOwn(source) && c.isOwn(push) && push.Number < source.Number {
+			return c.stillAsIn(push, names)
+		}
+	}
 	return nil
+}
+
+// stillAsIn returns the names that have the same content in the folder and in a push.
+func (c comparison) stillAsIn(push api.Pushed, names []string) []string {
+	theirs := c.digestsOf(push)
+	return slicesx.Filter(names, func(name string) bool { return theirs != nil && theirs[name] == c.folder[name] })
 }
 
 // notPushedFromHere strikes out each file that had its running content in a push from this folder.
