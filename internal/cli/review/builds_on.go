@@ -183,10 +183,11 @@ func (c comparison) notPushedFromHere(names []string) []string {
 	trustsAuthor := !c.inGit() || c.lastCommitted().Number == 0
 	for _, push := range c.fleet.Pushes() {
 		if c.isNoted(push) || (trustsAuthor && (c.isOwnBeforeNote(push) || c.cameFromHere(push))) {
-			names = c.notIn(push, names)
 			if push.Number <= c.push.Number {
-				return names
+				lost := slices.Concat(c.notIn(push, names), c.beforeOwnHotfix(push, names))
+				return slices.Compact(slices.Sorted(slices.Values(lost)))
 			}
+			names = c.notIn(push, names)
 		}
 	}
 
@@ -196,6 +197,19 @@ func (c comparison) notPushedFromHere(names []string) []string {
 		added = without(added, c.notIn(push, added))
 	}
 	return without(names, added)
+}
+
+// beforeOwnHotfix returns the names that are still as in the last push for more machines than the operator's own push.
+// If the note does not list her push, she may have made it from a copy of the folder, as a hotfix with --only.
+func (c comparison) beforeOwnHotfix(own api.Pushed, names []string) []string {
+	for _, push := range c.earlier() {
+		isWider := isWithin(own.Only, push.Only) && !isWithin(push.Only, own.Only)
+		if isWider && push.Number < own.Number && !c.isNoted(own) {
+			// A pipeline may remove its files again.
+			return slicesx.Filter(c.stillAsIn(push, names), func(name string) bool { return c.folder[name] != "" })
+		}
+	}
+	return nil
 }
 
 // lastCommitted returns the last push without uncommitted changes before the running one, or the zero value.
