@@ -1,7 +1,7 @@
 package pack
 
-// This file finds out which contents a folder's files have had in git. Each question starts git at most three times,
-// however many files and commits there are.
+// This file finds out which contents a folder's files have had in git. It starts git only a few times, however many
+// files and commits there are.
 
 import (
 	"archive/tar"
@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -26,11 +27,8 @@ type version struct{ name, digest string }
 // Has reports whether a file has had a content.
 func (v Versions) Has(name, digest string) bool { return v[version{name, digest}] }
 
-// Revisions for VersionsAt, besides the hash of a commit.
-const (
-	Head  = "HEAD"
-	Stash = "refs/stash" // the newest one
-)
+// Head is a revision for VersionsAt, besides the hash of a commit.
+const Head = "HEAD"
 
 // blob is a file in a commit. A file that the commit lacks has no mode.
 type blob struct {
@@ -61,7 +59,7 @@ func (p *Packed) holds(commit string, question ...string) bool {
 // VersionsAt returns the named files as they are in one revision. It returns nil if git lacks that revision.
 func (p *Packed) VersionsAt(revision string, names []string) Versions {
 	r := p.git.belongsTo
-	if r == nil || (revision != Head && revision != Stash && !fullHash().MatchString(revision)) {
+	if r == nil || (revision != Head && !fullHash().MatchString(revision)) {
 		return nil
 	}
 	lines, err := r.list("ls-tree", "-r", "-z", revision)
@@ -81,6 +79,27 @@ func (p *Packed) VersionsAt(revision string, names []string) Versions {
 		found.name = name
 		return found
 	}))
+}
+
+// StashedVersions returns the named files as they are in the ten newest entries of git stash.
+func (p *Packed) StashedVersions(names []string) Versions {
+	if p.git.belongsTo == nil {
+		return nil
+	}
+	versions := Versions{}
+	entries, _ := p.git.belongsTo.git("log", "-g", "-10", "--format=%H %P", "refs/stash", "--") // There may be none.
+	for entry := range strings.Lines(entries) {
+		commits := strings.Fields(entry) // the entry, HEAD, the index, and perhaps the untracked files
+		if len(commits) == 4 {
+			untracked := p.VersionsAt(commits[3], names)
+			maps.DeleteFunc(untracked, func(v version, _ bool) bool { return v.digest == "" })
+			maps.Copy(versions, untracked)
+		}
+		if len(commits) > 0 {
+			maps.Copy(versions, p.VersionsAt(commits[0], names))
+		}
+	}
+	return versions
 }
 
 // VersionsSince returns each content that a commit of the checkout has given to one of the named files.

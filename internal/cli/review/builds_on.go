@@ -253,7 +253,7 @@ func (c comparison) notOwnDraft(names []string) []string {
 	if c.cameFromHere(source) {
 		// She may edit a file again, or take her edit back. But git can also drop an edit on the way to other work.
 		head := c.packed.VersionsAt(pack.Head, names)
-		stash := c.packed.VersionsAt(pack.Stash, names)
+		stash := c.packed.StashedVersions(names)
 		var before pack.Versions
 		if c.packed.Origin.Commit != source.Commit {
 			before = c.packed.VersionsAt(source.Commit, names)
