@@ -16,6 +16,7 @@ import (
 type diskTester interface {
 	TestDisks() power.BadDisks
 	FlushDespite(bad power.BadDisks, needed []string) (ignored []string, err error)
+	FlushNeeded(needed []string) error
 }
 
 var _ diskTester = power.System{}
@@ -32,8 +33,13 @@ func (a *applier) testDisks() power.BadDisks {
 // just restarted the node would run again.
 func (a *applier) flush() error {
 	s, _ := a.store.current() // The empty state ignores no disk.
-	if !s.Status.Phase.Running() {
-		s.BadDisks = a.testDisks() // Between attempts, only the executor's own files need a flush.
+	if tester, ok := a.Power.(diskTester); ok && !s.Status.Phase.Running() {
+		// Between attempts, only the executor's own disks must work. They come first, because Linux reports a lost
+		// write only once.
+		if err := tester.FlushNeeded(a.ownFolders()); err != nil {
+			return notWritten(err)
+		}
+		s.BadDisks = tester.TestDisks()
 	}
 	_, err := a.flushDespite(s.BadDisks)
 	return err
@@ -53,9 +59,13 @@ func (a *applier) flushDespite(bad power.BadDisks) (ignored []string, err error)
 		err = a.Power.Flush()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the changes could not be written to disk: %w", err)
+		return nil, notWritten(err)
 	}
 	return ignored, nil
+}
+
+func notWritten(err error) error {
+	return fmt.Errorf("the changes could not be written to disk: %w", err)
 }
 
 // ownFolders returns the folders of the executor, of its program, and of the files that its bundles list.

@@ -40,15 +40,18 @@ func (System) TestDisks() BadDisks { return testDisks(localVolumes(), flushVolum
 
 // FlushDespite is like Flush, but ignores the disks that were bad before the change, and returns those that still are.
 // It never ignores a disk that holds the system, or one of the folders in needed.
-func (System) FlushDespite(bad BadDisks, needed []string) (ignored []string, err error) {
-	return flushDespite(bad, localVolumes(), flushVolume, func() error {
-		for _, folder := range slices.Concat(systemFolders(), needed) {
-			if err := flushAll([]string{folder}, flushFolder); err != nil {
-				return err
-			}
+func (s System) FlushDespite(bad BadDisks, needed []string) (ignored []string, err error) {
+	return flushDespite(bad, localVolumes(), flushVolume, func() error { return s.FlushNeeded(needed) })
+}
+
+// FlushNeeded flushes only the disks that hold the system, or one of the folders in needed.
+func (System) FlushNeeded(needed []string) error {
+	for _, folder := range slices.Concat(systemFolders(), needed) {
+		if err := flushAll([]string{folder}, flushFolder); err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // flushFolder flushes the volume that holds a folder, or would hold it.
