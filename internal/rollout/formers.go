@@ -38,17 +38,17 @@ func (s *Service) NoteSuccessor(ctx context.Context, from api.Sender, r api.Succ
 
 // recordRemovals records the machines that have gone without "pacectl replace", if their ids are still in use.
 // Other removals need no record, so they neither fill the list nor raise the fleet's format.
-// The leader keeps the records in memory until all members can read them.
+// The leader keeps the records in memory until mayRecord allows them.
 func (l *leader) recordRemovals(ctx context.Context, v *fleet.View) error {
 	l.mu.Lock()
 	l.findRemovalsLocked(v)
 	unrecorded := slices.Clone(l.unrecorded)
 	l.mu.Unlock()
+	if len(unrecorded) == 0 || !l.mayRecord(ctx, v) {
+		return nil
+	}
 
 	for _, former := range unrecorded {
-		if !v.CanRecordFormers() {
-			break
-		}
 		if err := l.node.Propose(ctx, fleet.Command{Payload: fleet.AddFormer{Former: former}}); err != nil {
 			return err
 		}
@@ -59,8 +59,25 @@ func (l *leader) recordRemovals(ctx context.Context, v *fleet.View) error {
 	return nil
 }
 
+// mayRecord reports whether the leader may write records of former machines now. The first one raises the fleet's
+// format, and an upgrade can then not be reverted. So a removal from before the upgrade must cause a warning first.
+func (l *leader) mayRecord(ctx context.Context, v *fleet.View) bool {
+	l.mu.Lock()
+	isRecent := l.latestRemoval > l.upgradedAt
+	isReading := slices.ContainsFunc(slices.Collect(maps.Values(l.listedNames)),
+		func(names pushNames) bool { return !names.isRead })
+	l.mu.Unlock()
+
+	return v.CanRecordFormers() && (v.UsesFormatOfFormers() || isRecent || len(l.SecretsForOldIDs(v)) > 0 ||
+		(!isReading && len(l.OldIDs(ctx, v)) > 0))
+}
+
 // findRemovalsLocked adds to l.unrecorded the ids that are in use, and belong to no member and no record.
 func (l *leader) findRemovalsLocked(v *fleet.View) {
+	if l.upgradedAt == 0 || !v.CanRecordFormers() {
+		l.upgradedAt = v.Revision()
+	}
+
 	var words []string
 	for _, push := range v.Rollout().Pushes {
 		words = slices.AppendSeq(append(words, push.Only...), l.listedNames[push.Number].Words())
@@ -78,26 +95,28 @@ func (l *leader) findRemovalsLocked(v *fleet.View) {
 			delete(l.lookedUp, id) // A machine that has left may come back, and go again.
 		} else if id != "" && !l.lookedUp[id] && !selector.IsFilter(id) {
 			l.lookedUp[id] = true
-			if former, ok := removalOf(v, id); ok {
+			if former, revision := removalOf(v, id); former.ID != "" {
 				l.unrecorded = append(l.unrecorded, former)
+				l.latestRemoval = max(l.latestRemoval, revision)
 			}
 		}
 	}
 }
 
 // removalOf describes a machine that is no member any more. Only the entry of its removal still has its name.
-func removalOf(v *fleet.View, id string) (former fleet.Former, ok bool) {
+// It also returns that entry's revision. Both are zero if nothing is known of the id.
+func removalOf(v *fleet.View, id string) (former fleet.Former, revision uint64) {
 	if takeover := v.Takeover(); takeover.OldID == id {
-		return fleet.Former{ID: id, Successor: takeover.NewID}, true
+		return fleet.Former{ID: id, Successor: takeover.NewID}, 0
 	}
 	for entry := range v.AuditBackward() {
 		for _, m := range entry.Machines {
 			if m.ID == id && m.Name != "" {
-				return fleet.Former{ID: id, Name: m.Name}, true
+				return fleet.Former{ID: id, Name: m.Name}, entry.Revision
 			}
 		}
 	}
-	return fleet.Former{}, false
+	return fleet.Former{}, 0
 }
 
 // successors is fleet.View.Successors, for all former machines that this node knows.

@@ -48,6 +48,10 @@ type leader struct {
 	unrecorded  []fleet.Former    // the removed machines whose record the state should have, and lacks
 	lookedUp    map[string]bool   // the ids that findRemovalsLocked is done with
 
+	// The revisions from which this leader has known only members that can read those records, and of the latest
+	// removal that it has found.
+	upgradedAt, latestRemoval uint64
+
 	// A recovery can take the fleet back to an older state. survey records what the machines have that is newer.
 	survey survey
 
