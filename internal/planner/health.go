@@ -133,7 +133,10 @@ func (p *Plan) unhealthyStopper(c fleet.Change, m *machine) *fleet.Failure {
 		return nil
 	}
 	failure.ID = example.ID
-	failure.Attempt = example.Deployment.Attempt
+	// A later attempt that has failed is another event. The advice to resume its changes must not resume c too.
+	if example.Deployment.State == fleet.AttemptApplied {
+		failure.Attempt = example.Deployment.Attempt
+	}
 	return failure
 }
 

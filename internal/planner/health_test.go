@@ -82,3 +82,11 @@ func TestStopByHealthIsShownButNotRecorded(t *testing.T) {
 		want(t, w.host("app4").good.push.name, "#1")
 	})
 }
+
+func TestAdviceForALaterFailureDoesNotEndTheStopByHealth(t *testing.T) {
+	guarded(t, func() {
+		verdict := newWorld(sickCanary + "secret a all all; run").lastVerdict()
+		want(t, verdict.StoppedBy, "app1")
+		want(t, len(verdict.ResumeWith), 0)
+	})
+}
