@@ -186,12 +186,16 @@ func (l *leader) missedPush(ctx context.Context, v *fleet.View, m *fleet.Member,
 func (s *Service) SecretsForOldIDs(v *fleet.View) (found []api.SecretForOldID) {
 	successors := s.successors(v)
 	withNewID := func(word string) string { return cmp.Or(successors[word], word) }
+	isUsable := func(word string) bool { // "pacectl secret set" refuses the id of a removed machine.
+		_, isMember := v.Member(word)
+		return isMember || selector.IsFilter(word)
+	}
 
 	for _, secret := range v.Secrets() {
 		for _, word := range secret.To {
 			m, isReplaced := v.Member(successors[word])
 			if isReplaced && !secret.Removed() && !secret.Selects(m.ID, m.Labels) {
-				to := slicesx.Map(secret.To, withNewID)
+				to := slicesx.Filter(slicesx.Map(secret.To, withNewID), isUsable)
 				found = append(found, api.SecretForOldID{Machine: m.ID, Name: secret.Name, To: to})
 				break
 			}

@@ -88,3 +88,19 @@ func TestRemovalBeforeAnUpgradeKeepsTheFormatUntilItMatters(t *testing.T) {
 		s.Equal(len(view().Formers()), 1)
 	})
 }
+
+func TestAdviceForAFormerIDWorksAfterAnotherRemoval(t *testing.T) {
+	runWithSecrets(t, 1, 2, func(s *safe) {
+		voter, old, gone := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.set(first, old.ID(), gone.ID())
+		s.switchOff(old)
+		s.switchOff(gone)
+		sim.Ask(voter.Machine, api.Remove, api.RemoveRequest{ID: gone.ID()})
+
+		successor := s.add()
+		s.wantInstalled("reader", successor)
+		advice := "secret set password --to=" + successor.ID()
+		s.Contains(s.replace(0, old.ID(), successor.ID()), advice+"\n")
+		s.Equal(s.oldIDWarnings(), []string{"pacectl " + advice})
+	})
+}
