@@ -19,7 +19,7 @@ import (
 
 const (
 	noteName    = ".pace-pushes"
-	noteHeading = "# pacectl lists the pushes from this folder here, to know when the folder is out of date.\n"
+	noteHeading = "# These pushes were made from this folder. They tell pace-node when the folder is out of date.\n"
 	maxNoteSize = 1 << 20 // bytes
 )
 

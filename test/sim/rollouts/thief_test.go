@@ -58,7 +58,7 @@ func (s *pipeline) hang(h *host) {
 
 func (s *pipeline) wantHotfix() {
 	s.Helper()
-	s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production), 0)
+	s.wantExit(s.startPush(change{name: "hotfix"}, "--only="+production, "--yes"), 0)
 	s.wantInstalled("hotfix", s.prod...)
 }
 
