@@ -27,6 +27,7 @@ type DigestRequest struct {
 // or has not reached it in time. Only the digests of one version can be compared.
 type StateDigest struct {
 	Revision uint64 `json:"revision"`
+	Index    uint64 `json:"index,omitzero"` // of a log entry after which the voter has this state; 0 if unknown
 	Version  string `json:"version"`
 	Digest   string `json:"digest"`
 }

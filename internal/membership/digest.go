@@ -68,5 +68,7 @@ func (r *Replica) DigestAt(ctx context.Context, revision uint64) (api.StateDiges
 			return api.StateDigest{}, ctx.Err()
 		}
 	}
-	return api.StateDigest{Revision: view.Revision(), Version: version.Version, Digest: r.digests.of(view)}, nil
+	return api.StateDigest{
+		Revision: view.Revision(), Index: r.Raft.IndexOf(view), Version: version.Version, Digest: r.digests.of(view),
+	}, nil
 }

@@ -65,6 +65,7 @@ func loadSnapshot(cfg *Config, f *fsm) error {
 		return damaged(filepath.Join(cfg.Dir, "snapshots", newest.ID), err)
 	}
 	f.index = newest.Index
+	f.latest.Store(&position{index: f.index, view: f.state.View()})
 	return nil
 }
 

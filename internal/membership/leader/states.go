@@ -32,12 +32,12 @@ type voterState struct {
 
 // comparison is the result of comparing the voters' states once.
 type comparison struct {
-	compared []string // the ids of the voters that share their revision and version with another one
+	compared []string // the ids of the voters whose state is comparable with another one
 	odd      []string // those that disagree with the majority
 	isTie    bool     // there is no majority, so odd has all sides
 }
 
-// watchStates raises an alert while voters have different states at one revision.
+// watchStates raises an alert while voters have different states at one revision or log index.
 func (t *Term) watchStates(ctx context.Context) {
 	board := t.manager.Env.Board
 	defer board.Clear(conditions.VotersDiffer)
@@ -106,12 +106,16 @@ func (t *Term) askForDigest(ctx context.Context, id string, revision uint64) (ap
 	return api.GetDigest.Call(ctx, api.Over(session), api.DigestRequest{Revision: revision})
 }
 
-// compareStates compares each state with the others of its revision and version.
+// isComparable reports whether two states must be equal. The index matters if one voter has a command where the other
+// has an empty entry, because their revisions then never meet in an idle fleet.
+func (s voterState) isComparable(other voterState) bool {
+	return s.Version == other.Version && (s.Revision == other.Revision || s.Index != 0 && s.Index == other.Index)
+}
+
+// compareStates compares each state with those that must equal it.
 func compareStates(states []voterState) (result comparison) {
 	for _, own := range states {
-		peers := slicesx.Filter(states, func(s voterState) bool {
-			return s.Revision == own.Revision && s.Version == own.Version
-		})
+		peers := slicesx.Filter(states, own.isComparable)
 		if len(peers) == 1 {
 			continue
 		}

@@ -12,13 +12,24 @@ import (
 	"pace-node/test/sim"
 )
 
-const differ = "voters-differ"
+const (
+	differ = "voters-differ"
+	stored = "plumless"
+)
 
 // diverge gives a voter another log entry with the same index and term, as a snapshot with RAM can.
 func diverge(s *sim.Sim, leader, voter *sim.Machine) {
 	s.Helper()
+	const other = "buckeroo" // It has the same CRC-32, so the entry stays valid.
+	rewriteEntry(s, leader, voter, func(file []byte) []byte {
+		return bytes.ReplaceAll(file, []byte(stored), []byte(other))
+	})
+}
+
+// rewriteEntry commits an entry with the text stored, and then restarts a voter with edited files.
+func rewriteEntry(s *sim.Sim, leader, voter *sim.Machine, edit func(file []byte) []byte) {
+	s.Helper()
 	s.Allow(differ)
-	const stored, other = "plumless", "buckeroo" // They have the same CRC-32, so the entry stays valid.
 	_, err := leader.Propose(s.Context(), fleet.Command{Payload: fleet.Audit{What: stored}})
 	s.Must(err)
 	s.Soon(sim.Agree(leader, voter))
@@ -26,7 +37,7 @@ func diverge(s *sim.Sim, leader, voter *sim.Machine) {
 	voter.Stop()
 	disk := voter.Disk()
 	for name, content := range disk {
-		disk[name] = bytes.ReplaceAll(content, []byte(stored), []byte(other))
+		disk[name] = edit(content)
 	}
 	s.Soon(voter.SetDisk(disk).Start().LedBy(s.Leader(leader, voter)))
 }
@@ -50,6 +61,26 @@ func TestVoterWithAnotherStateIsCritical_Quick(t *testing.T) {
 			s.Soon(odd.Follows(s.Leader(a, c)), a.Clears(differ), c.Clears(differ), odd.Clears(differ))
 		})
 	}
+}
+
+// A leader that has returned to a snapshot may put an empty entry where the others have a command.
+func TestVoterThatLacksACommandIsCriticalInAnIdleFleet(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		a, odd, _ := s.ThreeVoters()
+		rewriteEntry(s, a, odd, func(file []byte) []byte {
+			const command, barrier = "\xa4Type\x00", "\xa4Type\x04" // In MessagePack, the type follows the data.
+			parts := bytes.Split(file, []byte(stored))
+			for i := 1; i < len(parts); i++ {
+				parts[i] = bytes.Replace(parts[i], []byte(command), []byte(barrier), 1)
+			}
+			return bytes.Join(parts, []byte(stored))
+		})
+		s.Within(70*time.Second, a.Reports(differ, "pacectl demote "+odd.Name))
+		s.Equal(odd.View().Revision()+1, a.View().Revision())
+
+		a.HandOver(odd)
+		s.Within(20*time.Second, odd.Reports(differ, "pacectl demote "+odd.Name))
+	})
 }
 
 func TestTwoVotersWithDifferentStatesAreBothNamed(t *testing.T) {
