@@ -216,11 +216,25 @@ func (p *portTest) forwardOf(ctx context.Context, self, learner fleet.Member, re
 	switch {
 	case reached.FleetPort && !reached.OnlyAt.IsValid():
 		p.proven = self.Endpoints.Fleet
-	case reached.FleetPort && p.proven != self.Endpoints.Fleet &&
+	case reached.FleetPort && p.proven != self.Endpoints.Fleet && !p.hasOfflineNeighbor(self) &&
 		p.manager.IsUnannouncedForward(ctx, self, learner, reached.OnlyAt):
 		return reached.OnlyAt
 	}
 	return netip.AddrPort{}
+}
+
+// hasOfflineNeighbor reports whether an offline machine was last on this voter's subnet. That machine probably uses
+// the announced endpoint, although it has not been able to prove that in this term.
+func (p *portTest) hasOfflineNeighbor(self fleet.Member) bool {
+	own, _ := netip.ParseAddrPort(self.Endpoints.Fleet)
+	subnet := p.manager.Env.Network.Subnet(own.Addr())
+	for member := range p.manager.View().ReadMembers() {
+		announced, _ := netip.ParseAddrPort(member.Endpoints.Fleet)
+		if member.ID != self.ID && subnet.Contains(announced.Addr()) && !p.manager.Online(*member) {
+			return true
+		}
+	}
+	return false
 }
 
 // chooseLearners returns a few online learners. Those that have failed come last, because their own firewall may be

@@ -62,6 +62,15 @@ func TestLearnersThatNeedAnotherAddressCauseNoWarning(t *testing.T) {
 		"the public address fails from inside": func(s *sim.Sim) {
 			s.Founder(func(c *node.Config) { c.Settings.Advertise = "203.0.113.7" }).AddLearner()
 		},
+		"the machine next to a forwarded voter is off": func(s *sim.Sim) {
+			s.UDP.Partition(sim.Everywhere)
+			voter := s.Founder(behindForward)
+			nextDoor := func(c *node.Config) { c.Network = forwarded{c.Network, private.Next()} }
+			neighbor := s.Start(invitedAt(s, voter, voter.Endpoint()), nextDoor)
+			s.Soon(neighbor.Follows(voter))
+			neighbor.Stop()
+			s.Soon(s.Start(invitedAt(s, voter, voter.Endpoint())).Follows(voter))
+		},
 		"proxy": func(s *sim.Sim) {
 			voter := s.Founder(alsoOn443)
 			kiosk := s.New(sim.InvitedBy(voter), s.StartProxy().Login(sim.ProxyPassword))
