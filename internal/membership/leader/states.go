@@ -145,5 +145,5 @@ func (c comparison) raise(board *conditions.Board, status *membership.Status) {
 
 	board.Raise(conditions.VotersDiffer, "The state on "+display.List(names, len(names))+
 		" differs from the other voters', as after a snapshot with RAM. So a new leader may lose changes. "+
-		"Before you promote that machine again, read: "+steps, names[0])
+		"After its demotion, that machine must leave and join again. Read: "+steps, names[0])
 }

@@ -66,7 +66,7 @@ func TestVoterWithAnotherStateIsCritical_Quick(t *testing.T) {
 // A leader that has returned to a snapshot may put an empty entry where the others have a command.
 func TestVoterThatLacksACommandIsCriticalInAnIdleFleet(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
-		a, odd, _ := s.ThreeVoters()
+		a, odd, c := s.ThreeVoters()
 		rewriteEntry(s, a, odd, func(file []byte) []byte {
 			const command, barrier = "\xa4Type\x00", "\xa4Type\x04" // In MessagePack, the type follows the data.
 			parts := bytes.Split(file, []byte(stored))
@@ -80,6 +80,12 @@ func TestVoterThatLacksACommandIsCriticalInAnIdleFleet(t *testing.T) {
 
 		a.HandOver(odd)
 		s.Within(20*time.Second, odd.Reports(differ, "pacectl demote "+odd.Name))
+
+		s.Must(odd.Demote(odd))
+		s.Within(time.Minute, a.Clears(differ), c.Clears(differ))
+		s.Must(odd.Leave())
+		odd.Restart(sim.InvitedBy(s.Leader(a, c)))
+		s.Soon(odd.Follows(s.Leader(a, c)))
 	})
 }
 
