@@ -42,7 +42,8 @@ esac
 				status, called, output := s.run(format.script, strings.Fields(variables), argument)
 				last := i == len(tries)-1
 				enables, starts := strings.Contains(called, format.enable), strings.Contains(called, " restart")
-				if (status == 0) != last || enables != last || starts != last {
+				failed := hasFailed(format.script, status, output)
+				if failed == last || (last && status != 0) || enables != last || starts != last {
 					t.Errorf("%s, %s, try %d: status %d, enables %v, starts %v\n%s",
 						format.script, name, i+1, status, enables, starts, output)
 				}
