@@ -88,6 +88,19 @@ func TestEveryTryFailsUntilTheServiceStarts(t *testing.T) {
 	}
 }
 
+// An older version takes over in a downgrade, and does not know the file.
+func TestFailedInstallLeavesNoAptSettingsToAnotherVersion(t *testing.T) {
+	const aptSettings = "etc/apt/apt.conf.d/99pace-node-unfinished"
+	for _, arguments := range []string{"upgrade 0.0.1-1", "remove"} {
+		s := newScratch(t)
+		s.write(aptSettings, "unfinished")
+		status, _, _ := s.run("deb/prerm", nil, strings.Fields(arguments)...)
+		if status != 0 || s.read(aptSettings) != "" {
+			t.Errorf("%s: status %d, and the file has %q", arguments, status, s.read(aptSettings))
+		}
+	}
+}
+
 // The deb fails if the program refuses a step. The rpm only prints the error.
 func TestRefusedStep(t *testing.T) {
 	for _, c := range []struct {
