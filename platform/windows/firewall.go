@@ -49,6 +49,20 @@ func firewallRules(r host.Registration, report *host.Report) (rules []string) {
 	return rules
 }
 
+// open replaces the old rules by those for r. Pass its result as old in the next call.
+//
+// As on Linux, a refusal fails the install only if r lists networks, because an old rule may still let others in.
+// Without that list, a PC that forbids new rules must stay installable: a learner works with closed ports.
+// A firewall whose service is off refuses everything, and cannot even show its rules.
+func (f firewall) open(old []string, r host.Registration, report *host.Report) (current []string) {
+	wanted := firewallRules(r, report)
+	current = f.update(old, wanted, report)
+	if len(r.Allow) > 0 && !slices.Equal(current, wanted) && f.exists("all") {
+		report.Failf("the firewall has refused a change, so it does not follow --firewall-allow")
+	}
+	return current
+}
+
 // update replaces the old rules by the wanted ones. Pass its result as old in the next call.
 //
 // If a rule could not be added or removed, the result has only its name, without the arguments. That entry equals no

@@ -56,6 +56,33 @@ func TestFirewallSurvivesAnyFailure(t *testing.T) {
 	}
 }
 
+func TestRefusedNetworksFailTheInstallUnlessTheFirewallIsOff(t *testing.T) {
+	var (
+		working  firewall = func(string, string, ...string) bool { return true }
+		refusing firewall = func(action, _ string, _ ...string) bool { return action == "show" }
+		off      firewall = func(string, string, ...string) bool { return false }
+	)
+	networks := []string{"10.0.0.0/8"}
+	for name, c := range map[string]struct {
+		netsh firewall
+		allow []string
+		fails bool
+	}{
+		"working":               {working, networks, false},
+		"refusing":              {refusing, networks, true},
+		"refusing, no networks": {refusing, nil, false},
+		"off":                   {off, networks, false},
+	} {
+		var report host.Report
+		r := host.Registration{Allow: c.allow, Surfaces: []config.Surface{
+			{Name: "node", Proto: "tcp", Port: 6674, Scope: config.ScopeNetwork},
+		}}
+		if c.netsh.open([]string{"an old rule"}, r, &report); (report.Err() != nil) != c.fails {
+			t.Errorf("%s: %+v", name, report)
+		}
+	}
+}
+
 func TestRulesAreScopedToTheProgram(t *testing.T) {
 	reply := config.Surface{Name: config.SurfaceReply, Proto: "udp", Scope: config.ScopeSegment}
 	r := host.Registration{Name: "PaceNode", Program: `C:\p.exe`, Surfaces: []config.Surface{reply}}
