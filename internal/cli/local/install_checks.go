@@ -111,7 +111,7 @@ func (m *Machine) CheckInvite(ctx context.Context) error {
 	}
 	refusal := api.FailureOf(err)
 	return host.NewError("the node runs, but has not joined: "+refusal.Reason,
-		"Choose a fix, and then repeat the install. To discard the invite, run \"pacectl leave\". "+
+		"Choose a fix, and then repeat the install. To discard the invite, run \"sudo pacectl leave\". "+
 			"To join: "+refusal.Remedy)
 }
 
