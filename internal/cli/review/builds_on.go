@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/util/lazy"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -283,10 +284,8 @@ func (r *Folder) isFromPipeline(push api.Pushed) bool {
 }
 
 // notMadeAgain strikes out the files that are uncommitted here too, because a pipeline builds them in each clone.
-// Their names may have a version, as in app-1.2.deb.
 func (c comparison) notMadeAgain(names []string) []string {
 	head := c.packed.VersionsAt(pack.Head, slices.Concat(names, c.changes.added))
-	kindOf := func(name string) string { return path.Dir(name) + "/*" + path.Ext(name) }
 	made := map[string]bool{}
 	for _, name := range c.changes.added {
 		made[kindOf(name)] = made[kindOf(name)] || head.Has(name, "")
@@ -295,6 +294,13 @@ func (c comparison) notMadeAgain(names []string) []string {
 		return head.Has(name, c.folder[name]) && !(c.folder[name] == "" && made[kindOf(name)])
 	})
 }
+
+// kindOf returns a file's name without what may be a version, as in app-1.2.deb, app-1.2 or 1.2/app.
+func kindOf(name string) string {
+	return numbered().ReplaceAllString(path.Dir(name)+"/"+path.Ext(name), "*")
+}
+
+var numbered = lazy.Regexp(`[^/]*[0-9][^/]*`)
 
 // notIn returns the names that do not have their running content in a push.
 func (c comparison) notIn(push api.Pushed, names []string) []string {
