@@ -263,7 +263,10 @@ func (c comparison) notOwnDraft(names []string) []string {
 			return before.Has(name, c.folder[name]) || (head.Has(name, c.folder[name]) && stash.Has(name, c.running[name]))
 		})
 	}
-	if !c.isFromPipeline(source) {
+
+	// Another key may have released the pipeline's files unchanged.
+	isSameBuild := func(push api.Pushed) bool { return push.Archive == source.Archive && c.isFromPipeline(push) }
+	if !slices.ContainsFunc(c.fleet.Pushes(), isSameBuild) {
 		return names
 	}
 
