@@ -182,13 +182,17 @@ func (c comparison) stillAsIn(push api.Pushed, names []string) []string {
 func (c comparison) notPushedFromHere(names []string) []string {
 	// Once the fleet gets its pushes from git, a push without a commit cannot be from a checkout.
 	trustsAuthor := !c.inGit() || c.lastCommitted().Number == 0
+	unproven := names // The same hotfix for other machines does not show that the folder has had it.
 	for _, push := range c.fleet.Pushes() {
 		if c.isNoted(push) || (trustsAuthor && (c.isOwnBeforeNote(push) || c.cameFromHere(push))) {
 			if push.Number <= c.push.Number {
-				lost := slices.Concat(c.notIn(push, names), c.beforeOwnHotfix(push, names))
+				lost := slices.Concat(c.notIn(push, names), c.beforeOwnHotfix(push, unproven))
 				return slices.Compact(slices.Sorted(slices.Values(lost)))
 			}
 			names = c.notIn(push, names)
+			if c.isNoted(push) {
+				unproven = c.notIn(push, unproven)
+			}
 		}
 	}
 
