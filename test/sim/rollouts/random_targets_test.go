@@ -149,6 +149,9 @@ func (s *scenario) keepNewer(kind string, want, has map[string]string) map[strin
 	if maps.Equal(want, has) {
 		return want
 	}
+	if _, complete := s.newerData(); !complete && !s.calmFor(noticeTime, s.voters...) {
+		return has // A leader that has just started is still asking the machines.
+	}
 
 	kept := map[string]string{}
 	maps.Copy(kept, want)
