@@ -264,7 +264,8 @@ func (c comparison) notOwnDraft(names []string) []string {
 			before = c.packed.VersionsAt(source.Commit, names)
 		}
 		return slicesx.Filter(names, func(name string) bool {
-			return before.Has(name, c.folder[name]) || (head.Has(name, c.folder[name]) && stash.Has(name, c.running[name]))
+			isStashed := head.Has(name, c.folder[name]) && stash.Has(name, c.running[name])
+			return before.Has(name, c.folder[name]) || isStashed
 		})
 	}
 
