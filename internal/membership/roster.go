@@ -40,6 +40,19 @@ func (r *Replica) KnownVoters() []fleet.Member {
 	return voters
 }
 
+// knowsVoterBesides reports whether KnownVoters may have another voter than id.
+func (r *Replica) knowsVoterBesides(id string) bool {
+	if r.Learner != nil || r.newerRoster() != nil {
+		return true
+	}
+	for voter := range r.View().ReadVoters() {
+		if voter.ID != id {
+			return true
+		}
+	}
+	return false
+}
+
 func (r *Replica) isVoter(key identity.PublicKey) bool {
 	return slices.ContainsFunc(r.KnownVoters(), func(m fleet.Member) bool { return m.Key == key })
 }

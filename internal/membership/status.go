@@ -106,6 +106,9 @@ func (status *Status) Self() (fleet.Member, bool) {
 
 // OtherVoters returns the voters except this machine, with the leader first.
 func (status *Status) OtherVoters() (voters []fleet.Member) {
+	if !status.Replica.knowsVoterBesides(status.NodeID) { // An idle only voter asks often, so copy nothing.
+		return nil
+	}
 	for _, voter := range status.Replica.KnownVoters() {
 		switch voter.ID {
 		case status.NodeID:

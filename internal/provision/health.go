@@ -76,7 +76,7 @@ func (s *Service) votersLackingHelper(view *fleet.View) string {
 // namesOfVoters returns a text such as "alder and birch". It leaves out the voters that have announced nothing.
 func (s *Service) namesOfVoters(view *fleet.View, matches func(id string, offer Offer) bool) string {
 	var names []string
-	for _, voter := range view.Voters() {
+	for voter := range view.ReadVoters() {
 		if offer, known := s.helpers.offerOf(voter.ID); known && matches(voter.ID, offer) {
 			names = append(names, s.name(voter.ID))
 		}

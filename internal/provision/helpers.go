@@ -209,7 +209,7 @@ func (h *Helpers) votersFor(view *fleet.View, m *fleet.Member, isUrgent bool) (v
 
 // copies returns the voters whose helper can answer now. This node comes first.
 func (h *Helpers) copies(view *fleet.View) (ids []string) {
-	for _, voter := range view.Voters() {
+	for voter := range view.ReadVoters() {
 		switch {
 		case !h.canAnswer(view, voter.ID):
 		case voter.ID == h.node.ID():
@@ -266,7 +266,12 @@ func (h *Helpers) hasNone(id string) bool {
 
 // noVoterHasOne reports whether hasNone holds for every voter.
 func (h *Helpers) noVoterHasOne(view *fleet.View) bool {
-	return !slices.ContainsFunc(view.Voters(), func(voter fleet.Member) bool { return !h.hasNone(voter.ID) })
+	for voter := range view.ReadVoters() {
+		if !h.hasNone(voter.ID) {
+			return false
+		}
+	}
+	return true
 }
 
 func isVoter(view *fleet.View, id string) bool {

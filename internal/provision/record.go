@@ -21,12 +21,13 @@ func (l *leader) watchHelper() {
 	hasForgotten := false
 	for {
 		view := l.node.View()
-		for _, voter := range view.Voters() {
+		for voter := range view.ReadVoters() {
 			if l.helpers.isSilent(voter.ID) && l.isAnswering(l.termCtx, voter.ID) {
 				l.helpers.setSilent(voter.ID, false)
 			}
 		}
-		if err := l.updateRecord(""); err != nil && l.termCtx.Err() == nil {
+		err := l.updateRecord("")
+		if err != nil && l.termCtx.Err() == nil {
 			l.cfg.Logger.Debug("Cannot update the record of the helper. Retrying", "error", err.Error())
 		}
 
@@ -37,7 +38,8 @@ func (l *leader) watchHelper() {
 		hasForgotten = isGone
 
 		var next <-chan time.Time
-		if !isGone {
+		hasOtherVoter := view.CountRole(fleet.RoleVoter) > 1 // An only voter cannot go while it leads.
+		if !isGone && (hasOtherVoter || err != nil) {
 			next = time.After(watchPeriod)
 		}
 		if !l.wakeWatcher.Wait(l.termCtx, next) {

@@ -237,7 +237,7 @@ func listedMembers(status *membership.Status) (ids []string) {
 		return []string{status.NodeID}
 	}
 
-	for _, voter := range status.Fleet.Voters() {
+	for voter := range status.Fleet.ReadVoters() {
 		ids = append(ids, voter.ID)
 	}
 	for member := range status.Fleet.Members() {
