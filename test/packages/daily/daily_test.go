@@ -261,7 +261,7 @@ func (l *lab) removeBob() {
 	l.bob.does(push)
 	wantApplied("bobs-last", l.voter, l.server)
 
-	l.alice.does("pacectl trust --fleet --remove bob").Contains("host3", "db-password")
+	l.alice.try("pacectl trust --fleet --remove bob").Exits(config.ExitDeferred).Contains("host3", "db-password")
 }
 
 // refuseBob leaves Bob's ssh access open, so only his signature stands between him and the machines.
