@@ -5,6 +5,7 @@ package recovery
 import (
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pace-node/internal/fleet"
@@ -84,6 +85,7 @@ func TestLateWitnessPausesAfterManyChangesAndARestart(t *testing.T) {
 		x.setSecret(voter, "new")
 		for range 3 {
 			overtake(s, voter)
+			synctest.Wait() // The voter lists its absent members just after its first commit.
 			voter.Crash()
 			s.Soon(voter.Start().Leads)
 		}
