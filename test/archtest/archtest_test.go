@@ -17,7 +17,7 @@ const internal = "../../internal"
 // layers lists the product's packages from the bottom up. Each may import only those before it.
 // The packages of one folder stay together, so that folders cannot import each other either.
 var layers = []string{
-	"util/version", "util/lazy", "util/durations", "util/limit", "util/async",
+	"util/version", "util/lazy", "util/durations", "util/textfile", "util/limit", "util/async",
 	"util/display", "util/suggest", "util/slicesx", "util/redact",
 	"system/durable", "system/mounts", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
@@ -49,6 +49,7 @@ var layers = []string{
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
+	"util/textfile",
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"util/slicesx", "discovery", "formation", "enrollment",
 	"queue", "planner/downloads", "planner", "cli/hostplan", "bundle/list", "bundle/templates", "files/ledger",

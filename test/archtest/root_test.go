@@ -15,7 +15,7 @@ var usedByRoot = []string{
 	"system/power", "system/process", "system/durable", "files", "files/disk",
 	"executor/trust", "executor/scripts", "executor/workdir", "executor/secrets", "executor/journal",
 	"executor/largefiles", "executor/run", "executor/aside", "system/mounts",
-	"util/async", "util/display", "util/durations", "util/lazy", "util/limit", "util/redact",
+	"util/async", "util/display", "util/durations", "util/lazy", "util/limit", "util/redact", "util/textfile",
 	"format/selector", "format/terms", "bundle/list", "bundle/templates", "files/ledger", // pure types and rules
 }
 
