@@ -59,7 +59,7 @@ const mustBeZero = -1
 // The measurements in the background take six minutes. Those above them run meanwhile, so a little other work must not
 // change their values. Those below them have the machine to themselves.
 func measurements() []measurement {
-	return []measurement{
+	return append([]measurement{
 		largeChange, failover, idle, watchTraffic, thinLink,
 		isolatedSite, idleTraffic, offline, idleWithFiles, // in the background
 		largeSite, fastLink, starting, joining, powerOn(30), powerOn(100),
@@ -68,7 +68,7 @@ func measurements() []measurement {
 		runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 		wholeFleet, largeFailover, queueOfThreeVoters,
-	}
+	}, growthMeasurements()...)
 }
 
 func printHeader(out io.Writer, checkouts []*checkout) {
@@ -90,7 +90,7 @@ func (r row) print(out io.Writer, runs []*run) {
 	var medians []float64
 	for _, run := range runs {
 		median, text := r.unit.summarize(run.values[r.name])
-		medians, cells = append(medians, median), append(cells, text)
+		medians, cells = append(medians, median), append(cells, text+run.cpuTimes(r.name))
 	}
 	if len(medians) == 2 {
 		cells = append(cells, fmt.Sprintf("%.2f", medians[1]/medians[0]))
