@@ -59,7 +59,7 @@ var pure = []string{
 var (
 	pureImport = regexp.MustCompile(`^(pace-node|bytes|cmp|container|crypto|encoding|errors|fmt|hash|iter|maps|math|` +
 		`net/netip|path$|reflect|regexp|slices|sort|strconv|strings|text/template|time|unicode|` +
-		`google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
+		`golang\.org/x/text|google\.golang\.org/protobuf/encoding/protowire)(/|$)`)
 	impureCode = regexp.MustCompile(`time\.(Now|Since|Until|After|Sleep|NewTimer|NewTicker|Tick)|\tgo |` +
 		`limit\.NewLog`)
 )
