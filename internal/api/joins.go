@@ -27,6 +27,8 @@ type EnrollList struct {
 	Window  AutoApprove   `json:"auto_approve"` // whether requests are auto-approved now
 	Rows    []JoinRequest `json:"rows"`
 	Full    bool          `json:"full,omitempty"` // a new request must replace a waiting one, or is refused
+	// ReturningMS is for how long the list may still lack requests that waited before this leader started.
+	ReturningMS int64 `json:"returning_ms,omitempty"`
 }
 
 // JoinRequest is one join request.

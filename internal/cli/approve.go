@@ -59,7 +59,7 @@ func approveCmd(s *session.Session) *cobra.Command {
 		}
 
 		// If args names a machine, waiting has only that machine's requests, and may include a rejected one.
-		all, waiting, err := joinRequests(s, args)
+		all, waiting, err := joinRequests(s, args, *key)
 		if err != nil {
 			return err
 		}

@@ -5,14 +5,18 @@ package cli
 import (
 	"cmp"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
+	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/selector"
+	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
@@ -22,10 +26,36 @@ type joinRequest = api.JoinRequest
 
 func requestName(r joinRequest) string { return cmp.Or(r.Name, r.ID) }
 
+// awaitRequest returns the leader's list of join requests. Only its memory has them, so after a restart or an election
+// the machines must ask again. During that time, awaitRequest waits for a request with this name or id, and this key.
+// Either may be empty. If both are, it returns at once.
+func awaitRequest(s *session.Session, word, key string) (*api.EnrollList, error) {
+	key = strings.Join(strings.Fields(key), "")
+	isWanted := func(r joinRequest) bool {
+		return (word == "" || selector.RefersTo(word, r.ID, r.Name)) && (key == "" || r.Key == key)
+	}
+	deadline := time.Now().Add(time.Minute) // The leader may keep changing.
+	for {
+		all, err := session.Fetch(s, api.ListJoins)
+		if err != nil || word+key == "" || all.ReturningMS <= 0 || slices.ContainsFunc(all.Rows, isWanted) {
+			return all, err
+		}
+		if time.Now().After(deadline) || !async.Sleep(s.Ctx, await.Poll) {
+			return all, s.Ctx.Err()
+		}
+	}
+}
+
 // joinRequests returns the leader's whole list of join requests, and the undecided requests in it. If args names a
 // machine, the second result is that machine's undecided or rejected requests, and it is an error if there are none.
-func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinRequest, error) {
-	all, err := session.Fetch(s, api.ListJoins)
+// key is the machine's key, if the operator has typed it.
+func joinRequests(s *session.Session, args []string, key string) (*api.EnrollList, []joinRequest, error) {
+	word := strings.Join(args, "") // There is at most one.
+	// Refuse a word such as facts.os=linux. A stranger's machine could take that word as its name, and so be chosen.
+	if err := session.RefuseFacts(word); err != nil {
+		return nil, nil, err
+	}
+	all, err := awaitRequest(s, word, key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -36,10 +66,6 @@ func joinRequests(s *session.Session, args []string) (*api.EnrollList, []joinReq
 		return all, slicesx.Filter(all.Rows, func(r joinRequest) bool { return r.Decision == api.DecisionWaiting }), nil
 	}
 
-	// Refuse a word such as facts.os=linux. A stranger's machine could take that word as its name, and so be chosen.
-	if err := session.RefuseFacts(args[0]); err != nil {
-		return nil, nil, err
-	}
 	named := slicesx.Filter(all.Rows, func(r joinRequest) bool {
 		unapproved := r.Decision == api.DecisionWaiting || r.Decision == api.DecisionRejected
 		return unapproved && selector.RefersTo(args[0], r.ID, r.Name)

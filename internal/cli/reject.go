@@ -21,7 +21,7 @@ func rejectCmd(s *session.Session) *cobra.Command {
 			return s.UI.Done(session.Call(s, api.ClearJoins, api.None{}))
 		}
 
-		_, named, err := joinRequests(s, args)
+		_, named, err := joinRequests(s, args, "")
 		if err != nil {
 			return err
 		}

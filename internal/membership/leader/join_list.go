@@ -10,6 +10,10 @@ import (
 	"pace-node/internal/enrollment"
 )
 
+// returnTime is how long the waiting machines need to ask again, after a restart or an election has emptied the list.
+// They retry at least every five seconds, and one attempt may still go to the previous leader.
+const returnTime = 15 * time.Second
+
 var decisionNames = map[enrollment.Decision]string{
 	enrollment.Waiting: api.DecisionWaiting, enrollment.Approved: api.DecisionApproved,
 	enrollment.ApprovedAuto: api.DecisionAuto, enrollment.Rejected: api.DecisionRejected,
@@ -33,6 +37,7 @@ func (j *Joins) List() api.EnrollList {
 	out := api.EnrollList{
 		V: api.DocumentVersion, FleetID: j.manager.Status().FleetID, Full: j.list.Full(), Rows: []api.JoinRequest{},
 	}
+	out.ReturningMS = max(0, returnTime-now.Sub(j.term.Began)).Milliseconds()
 	if left, since, open := j.list.AutoApprove(now); open {
 		// The API calls auto-approve a window, which is armed while it is on.
 		out.Window = api.AutoApprove{Armed: true, LeftMS: left.Milliseconds(), ArmedAt: since.Unix()}
