@@ -21,7 +21,7 @@ func (w *world) gate() string {
 	return strings.Join(words, ", ")
 }
 
-// These are the examples of docs/design/planner.md. The world needs a "v" in front of the voter oak.
+// docs/design/planner.md explains the first two examples. The world needs a "v" in front of the voter oak.
 func TestExamplesOfTheDesign(t *testing.T) {
 	start := newWorld(`join voak role=ctl; join alder role=web; join birch role=web; join cedar role=web
 		;join elm role=db; join fir role=db; push all ok batch=3; run`)

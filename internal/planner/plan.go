@@ -33,7 +33,7 @@
 //  8. A machine with a renewed certificate runs apply. That does not count as a change, so it has no canary, and
 //     waits for no stuck change (certificates.go). If it fails, its group's other renewals wait (fleet.Brakes).
 //
-// docs/design/planner.md has the reasons, and examples. Start reading at New.
+// docs/design/planner.md has the invariants, and examples. Start reading at New.
 // states.go describes one machine, verdict.go one change, and rollbacks.go a rollback that is stuck.
 package planner
 

@@ -1,7 +1,7 @@
 //go:build packages
 
 // Package acceptance follows one machine from installing the package to removing it, on Linux, Windows or macOS.
-// docs/install/testing.md says how to run it. test/packages/accept runs it under systemd and Wine.
+// docs/releasing.md says how to run it. test/packages/accept runs it under systemd and Wine.
 package acceptance
 
 import (

@@ -1,6 +1,6 @@
 // Package ledger decides what to do with each path that a bundle lists, or has listed. Package files carries that out.
 //
-// The ledger is a machine's memory of those paths: one Record for each. docs/design/files.md has the rules.
+// The ledger is a machine's memory of those paths: one Record for each. docs/design/README.md has the rules.
 // The main rule is that a path's content and access depend only on the target, and on the path's original.
 // They do not depend on the pushes in between.
 //

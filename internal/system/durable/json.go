@@ -12,7 +12,7 @@ import (
 var ErrNewerFormat = errors.New("the file is too new")
 
 // Format is the newest format of one kind of document that this version reads. Each kind has its own constant, so that
-// a change to one kind leaves the others readable for older versions. docs/design/formats.md lists them.
+// a change to one kind leaves the others readable for older versions. docs/design/state.md has the steps.
 type Format uint64
 
 // DecodeJSON decodes a stored JSON object. It ignores unknown fields, so the next write drops them.

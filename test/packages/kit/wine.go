@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// docs/install/testing.md lists what Wine cannot test.
+// test/acceptance/README.md lists what Wine cannot test.
 
 // Paths and registry keys on Windows.
 const (

@@ -160,7 +160,7 @@ func (n *neighbourhood) loseDatagrams(numbers ...int) {
 	})
 }
 
-// best ranks by the rules of docs/design/joining.md. It returns the newcomer if that should ask nobody.
+// best ranks by the rules of docs/design/README.md. It returns the newcomer if that should ask nobody.
 func (n *neighbourhood) best() *sim.Machine {
 	age := func(m *sim.Machine) time.Time {
 		founded := time.Unix(int64(m.Summary().Created), 0)
