@@ -2,6 +2,14 @@
 // wixl creates the database, and msibuild imports the tables that wixl does not support.
 //
 // The output is reproducible. It is read back and verified, so that no tool can drop anything silently.
+//
+// Three choices in packaging/windows look odd, but are needed:
+//
+//   - An upgrade removes the old version last. Otherwise an open Services window can make it lose the service.
+//     That order works only while the component codes never change.
+//   - The package never creates the state directory. Locking an existing folder would make a planted key look safe.
+//   - The program sets the service's recovery actions, and the package does not. Microsoft documents that the table
+//     MsiServiceConfigFailureActions does not work.
 package msipkg
 
 import "errors"

@@ -49,6 +49,7 @@ type Request struct {
 	// Now skips the bundle's ready script.
 	Now bool `json:"now,omitempty"`
 	// Repair keeps the machine from reverting after a failure. It is ignored for any bundle but the current one.
+	// It needs no signature, because the leader can repeat the current bundle anyway.
 	Repair bool `json:"repair,omitempty"`
 	// Soak is how long check must keep passing.
 	Soak time.Duration `json:"soak"`

@@ -90,6 +90,7 @@ var renewalRetries = []time.Duration{2 * time.Minute, 10 * time.Minute, time.Hou
 //
 // Both of m's certificates count. Say birch restarts with --provision-mode=always, and stores a new certificate.
 // That runs no apply, so the one in use keeps its date.
+// If each restart ran apply, a script that reboots would loop.
 func (v *View) CertificateToRenew(m *Member) Certificate {
 	deployment := &m.Deployment
 	stored := m.Provision.Certificate

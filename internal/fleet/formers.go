@@ -7,6 +7,7 @@ import (
 
 // This file remembers which machine has taken the place of a removed one. Pushes and secrets are signed for ids, so
 // the new machine lacks what they have for the old id. The records decide nothing: they only cause a warning.
+// They are a list of their own, because the new machine may join long after the removal.
 
 const (
 	// formersFormat is the first format that has the records of former machines.

@@ -10,6 +10,7 @@ import (
 // A change works in a stage if it works in each group there that it is for. It works in a group if a machine there has
 // it, and most of those that have it are healthy. Why a machine lacks the change never matters. So no hold, absence,
 // resume or stop can open a stage.
+// The majority decides, because one unhealthy machine in 200 must not block production.
 
 // Stages has the members of one view, by their stage in one order. It is not safe for concurrent use.
 type Stages struct {

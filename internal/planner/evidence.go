@@ -13,6 +13,7 @@ import (
 
 // groupWithFiles says where a success counts: for the machines of the same group that get the same bundle files.
 // Say a secret works on alder. birch then needs no canary for it, if birch has alder's group and gets alder's files.
+// The files matter, because a secret that works with staging's scripts may break production's.
 type groupWithFiles struct {
 	group string
 	files int // identifies a bundle's files: the number of the first push that had them
@@ -93,6 +94,7 @@ func forEachWanted(m *fleet.Member, wanted map[fleet.Change]bool, secrets []*fle
 // readSuccesses counts the success of m for its push, and for the wanted changes that it has.
 // secrets has the wanted secrets.
 // m proves nothing unless it is healthy, and its last run of apply has succeeded.
+// Drifted files do not matter, because a daemon that rewrites resolv.conf must not stop or delay a change.
 func (p *Plan) readSuccesses(m listing, wanted map[fleet.Change]bool, secrets []*fleet.Secret) {
 	deployment := &m.Deployment
 	if !deployment.Clean() || deployment.Unhealthy != "" {

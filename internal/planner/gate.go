@@ -162,6 +162,7 @@ func (p *Plan) noteOpenAttempt(m *machine) {
 }
 
 // skippedByHold reports whether an operator's hold lets other machines go ahead of m's open attempt.
+// A local hold never does, because one machine's administrator must not pass the risk on to other machines.
 func (m *machine) skippedByHold() bool { return m.Deployment.Hold.On && m.canBeSkipped() }
 
 // canBeSkipped reports whether a hold would let other machines go ahead of m's open attempt.

@@ -22,6 +22,11 @@ import (
 //   - cedar would need a day. The voters wait for cedar until it has taken two hours, and then go on without it.
 //
 // The leader measures these times itself, so a machine gains nothing if it lies about its progress.
+// It measures each push separately, so a hotfix does not inherit the patience for a video.
+//
+// The usual time can be too short: staging may have had the video from an earlier push, or a new leader may have seen
+// only the end of a download. Each group then still has a canary, but the fastest download may choose it. And once the
+// change works somewhere, voters may go before learners that still download.
 
 const (
 	// LongDownload is the least time after which a download can be slow. From then on, the status mentions it.

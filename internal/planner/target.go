@@ -204,6 +204,7 @@ func (p *Plan) choosePush(m *machine) *fleet.Push {
 
 // earlierPush returns what m runs while its newest push is kept back, or nil. m keeps the push that it tried last.
 // If m is new, or that push no longer selects m, then m gets the newest push that already works in its group.
+// m never gets any other push that was replaced, because a replaced push must not go on rolling out.
 func (p *Plan) earlierPush(m *machine) *fleet.Push {
 	if m.awaitsFirstReboot() { // It has no push to keep, and refuses older ones.
 		return nil
@@ -265,6 +266,8 @@ func (m *machine) changeToCredit(c fleet.Change) fleet.Change {
 //   - nobody, if c already works in m's group. m is then no canary.
 //   - m's group, if c went ahead, which means that it works on two machines of some other group.
 //   - all machines otherwise.
+//
+// So a late group's canary, such as one old laptop, cannot stop a change that the other groups run well.
 func (p *Plan) scopeAsCanary(m *machine, c fleet.Change) fleet.Scope {
 	switch credited := m.changeToCredit(c); {
 	case p.works(credited, m.group, m.push):

@@ -52,6 +52,7 @@ func (p *Plan) waitOf(m *machine) wait {
 		}
 	}
 	// A retry waits while another machine of the same group retries the same push. A first attempt does not.
+	// Retries go one at a time, because they are not urgent, and may do harm.
 	if other := p.retrying[poolKey{m.group, m.push.Number}]; other != nil && m.attempt.Retries > 0 {
 		return wait{behindRetry, other}
 	}

@@ -2,6 +2,9 @@ package provision
 
 // This file tracks which voters have a helper, and chooses the voter whose helper answers for a machine.
 // The fleet records one voter. Another voter's copy stands in only if that voter cannot answer for standInAfter.
+//
+// The machine stores a stand-in's whole answer, even for a renewal. Storing only the certificate would lock the machine
+// out of a database whose password that run of the helper has set.
 
 import (
 	"context"

@@ -95,6 +95,7 @@ func currentPushes(view *fleet.View) (ofOperators, ofLimitedKeys []fleet.Push) {
 }
 
 // addSecrets adds each secret's signed file, or notes that this voter lacks it.
+// It reads them from the disk, and does not ask the node, so that pace-admin is not enough to back them up.
 func addSecrets(backup *statedir.Backup, dir string, secrets []fleet.Secret) error {
 	var missing []string
 	for _, secret := range secrets {

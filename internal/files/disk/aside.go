@@ -24,6 +24,7 @@ var ErrNotSetAside = errors.New("it does not fit among the saved copies, and can
 
 // SetAside gives the file at path a second name, and then calls replace, which must replace or remove path.
 // Unlike a rename, that leaves no moment at which a crash finds the path empty. It returns the file's new place.
+// The file needs no more space there, and still counts for its owner's quota.
 func (t Tree) SetAside(path string, replace func() error) (place string, err error) {
 	parent, err := t.parentOf(path, false)
 	if err != nil {

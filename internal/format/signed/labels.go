@@ -19,6 +19,7 @@ import (
 const LabelsNamespace Namespace = "pace-labels"
 
 // LabelChange is what "pacectl label" signs. It holds what the operator has typed, and the ids of the machines.
+// It never holds the resulting labels, because only a voter could supply those, and that voter may be hacked.
 type LabelChange struct {
 	Fleet  string `json:"fleet"`
 	Serial int64  `json:"serial"` // a timestamp that orders the changes; see NextSerial

@@ -31,6 +31,7 @@ type SignerList struct {
 	Keys     []Key  `json:"keys"`
 	// Removed has the fingerprint of every key that was ever removed, with the time of its removal in Unix seconds.
 	// A removed key never returns.
+	// Each version lists all removals, so a machine can skip versions, and an invite needs only one version's ID.
 	Removed map[string]int64 `json:"removed,omitempty"`
 
 	ID     string `json:"-"` // SHA-256 of the JSON line and its newline, in hex

@@ -46,6 +46,7 @@ func (b *Backend) OpenDashboard(context.Context, api.Sender, api.None) (api.Dash
 // tunnelAddress returns where an ssh tunnel should listen on the workstation.
 // Each link gets a port that no machine can predict, because a browser treats all pages on one port as one site.
 // Say birch is hacked. On a fixed port, birch's page could leave a script that later runs in alder's page.
+// A name under .localhost would not do instead: it also resolves to ::1, where another account could listen.
 func (b *Backend) tunnelAddress() string {
 	const (
 		firstPort = 10240 // Browsers refuse some lower ports.

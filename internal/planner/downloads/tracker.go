@@ -4,6 +4,10 @@
 // A site is a group of machines that share one link to the voters. One of them downloads the bundle from a voter, and
 // the others get it from neighbours that have it. Whatever goes wrong, at most two downloads cross the link at once.
 // With more, each would be too slow to finish, and the site's machines could not answer the leader.
+//
+// A bundle crosses the link twice if the leader changes while the first copy travels, if the only neighbour is offline,
+// or if the site's own voter is still fetching its copy. A download from a voter that has just crashed stalls until its
+// session times out, and the trial beside it can then cost half a copy more.
 package downloads
 
 import (

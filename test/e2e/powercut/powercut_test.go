@@ -2,6 +2,18 @@
 
 // Package powercut cuts the power of machines with real ext4 disks, so that they lose all that they did not flush.
 // Killing a node cannot show a missing flush, because the kernel still writes the node's data.
+//
+// A sole voter and a learner each have a disk on a loop device. A cut kills the machine's processes, and stops the file
+// system without writing its cache or journal. It comes in the middle of a step, or just after the command has
+// acknowledged that step. After each cut:
+//
+//   - The disk has all that was acknowledged, even before the node starts again.
+//   - Each file is whole, whether it is the old or the new one.
+//   - The node starts, and the fleet finishes each committed change by itself.
+//
+// The test imitates neither torn sectors nor reordered writes, nor a disk that ignores a flush. It covers no other file
+// system, no fleet of several voters, and no large files, recovery or restore. It can also miss a single missing flush,
+// because it tries only some moments, and because on ext4 one fsync saves all earlier renames too.
 package powercut
 
 import (
