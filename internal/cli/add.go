@@ -10,11 +10,10 @@ import (
 
 func addCmd(s *session.Session) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:         "add HOST...",
-		Short:       "Install pace-node over ssh, and add the hosts to the fleet",
-		Long:        "Install pace-node over ssh, and add the hosts to the fleet.\n\n" + setupHelp,
-		Example:     "  pacectl add --label=role=db elm fir\n  pacectl add --labels-from=site web3",
-		Annotations: handlesVia,
+		Use:     "add HOST...",
+		Short:   "Install pace-node over ssh, and add the hosts to the fleet",
+		Long:    "Install pace-node over ssh, and add the hosts to the fleet.\n\n" + setupHelp,
+		Example: "  pacectl add --label=role=db elm fir\n  pacectl add --labels-from=site web3",
 	}
 	options, run := setupFlags(s, cmd, setup.Add)
 	addKeyFlag(cmd.Flags(), &options.KeyFile)

@@ -30,9 +30,8 @@ func approveCmd(s *session.Session) *cobra.Command {
 			"  pacectl approve hazel --key=KEY    approve one without a prompt\n" +
 			"  pacectl approve --label=role=db    give a role to the machines that you approve\n" +
 			"  pacectl approve --all-for=15m      auto-approve joins for 15 minutes",
-		SuggestFor:  []string{"enroll", "accept", "add", "admit"},
-		Args:        takes(0, 1),
-		Annotations: map[string]string{annotationAsks: "yes"}, // It may ask a question, even with --yes.
+		SuggestFor: []string{"enroll", "accept", "add", "admit"},
+		Args:       takes(0, 1),
 	}
 	key := cmd.Flags().String("key", "", "the `KEY` that \"pacectl key\" shows on the machine")
 	onlyList := cmd.Flags().Bool("list", false, "list the join requests and change nothing")

@@ -18,7 +18,7 @@ func machineCompletion(s *session.Session) cobra.CompletionFunc {
 
 // machineNames returns the names that may complete typed. It returns none over ssh, and after an error.
 func machineNames(s *session.Session, cmd *cobra.Command, typed string) []string {
-	if s.Via.Host != "" { // prepare would then run the half-typed command on that host.
+	if s.Via.Host != "" { // A login could ask for a password in the middle of the line.
 		return nil
 	}
 	if err := prepare(s, cmd, nil); err != nil { // Load the settings, which say where the node is.

@@ -32,12 +32,12 @@ func showDashboard(s *session.Session) error {
 
 	// The tunnel command ends with the node's guess of its own ssh host name. Replace that with the name under which
 	// the workstation has just reached it, which is known to work.
-	if s.ReachedVia != "" {
+	if s.Via.Host != "" {
 		withoutHost := page.Tunnel[:strings.LastIndexByte(page.Tunnel, ' ')+1]
-		page.Tunnel = withoutHost + display.Argument(s.ReachedVia)
+		page.Tunnel = withoutHost + display.Argument(s.Via.Host)
 	}
 	return s.UI.Print(page, func(t *ui.Text) {
-		if s.ReachedVia == "" {
+		if s.Via.Host == "" {
 			t.Line("On this machine, open:\n  %s\n", page.URL)
 			t.Line("On another machine, start this tunnel and open its own link:")
 		} else {

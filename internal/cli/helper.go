@@ -22,9 +22,8 @@ func helperCmd(s *session.Session) *cobra.Command {
 			"Another voter's copy stands in only while that voter is off. This command runs no helper.\n\n" +
 			"With a voter, the fleet uses that voter's helper. Machines that got other values from another copy\n" +
 			"are then outdated. With none, the fleet goes on without a helper, and machines keep their values.",
-		Example:     "  pacectl helper\n  pacectl helper birch\n  pacectl helper --accept",
-		Args:        takes(0, 1),
-		Annotations: handlesVia,
+		Example: "  pacectl helper\n  pacectl helper birch\n  pacectl helper --accept",
+		Args:    takes(0, 1),
 
 		ValidArgsFunction: machineCompletion(s),
 	}

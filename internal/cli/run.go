@@ -60,8 +60,7 @@ func runCmd(s *session.Session) *cobra.Command {
 			"  pacectl run env=staging --folder=site -- ./preview\n" +
 			"  pacectl run birch -- cat /var/log/syslog >birch.log\n" +
 			"  pacectl run birch cedar -- sh -c 'dmesg | tail'",
-		SuggestFor:  []string{"exec", "ssh"},
-		Annotations: handlesVia, // With --via, the command still runs here, and only its requests go over ssh.
+		SuggestFor: []string{"exec", "ssh"},
 	}
 	takesMachines(cmd)
 	cmd.Long += factsHelp

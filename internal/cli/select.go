@@ -29,15 +29,12 @@ func takesMachines(cmd *cobra.Command) {
 func takesMachinesOrThisOne(cmd *cobra.Command) {
 	takesMachines(cmd)
 
-	// The annotations say where the command runs. With handlesVia, it runs on the workstation even with --via, and only
-	// its requests go over ssh. So a hold records the operator's own login, and not the account on the ssh host.
-	cmd.Annotations = handlesVia
 	cmd.Args = func(cmd *cobra.Command, words []string) error {
 		if all, _ := cmd.Flags().GetBool("all"); all {
 			return takes(0, 0)(cmd, words)
 		}
 		if len(words) == 0 {
-			// Only now is it known that no machines are selected. Switch the annotations, so that actsOnThisMachine
+			// Only now is it known that no machines are selected. Set the annotations, so that actsOnThisMachine
 			// returns true from here on.
 			cmd.Annotations = thisMachineOrVia
 		}

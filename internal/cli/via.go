@@ -1,6 +1,6 @@
 package cli
 
-// This file helps commands to run pacectl on another machine, over ssh.
+// This file runs a command about one machine, such as doctor or leave, on that machine, over ssh.
 
 import (
 	"fmt"
@@ -79,6 +79,5 @@ func forwardToHost(s *session.Session, cmd *cobra.Command, words []string) error
 // mayAsk reports whether a command may ask a question on the terminal.
 func mayAsk(cmd *cobra.Command) bool {
 	yes := cmd.Flags().Lookup("yes")
-	mayConfirm := yes != nil && yes.Value.String() == "false"
-	return mayConfirm || cmd.Annotations[annotationAsks] != ""
+	return yes != nil && yes.Value.String() == "false"
 }

@@ -19,8 +19,8 @@ import (
 	"pace-node/internal/util/display"
 )
 
-// A command that signs must run on the workstation, where the key is. It sends its requests through "pacectl relay"
-// on the host, over one ssh connection.
+// A command about the fleet runs on the workstation, so the host gets neither the signing key nor the terminal.
+// It sends its requests through "pacectl relay" on the host, over one ssh connection.
 // Each request and each reply is one line of JSON. If a request has an attachment, its bytes follow that line.
 //
 // The workstation need not wait for a reply before it sends the next request, so an upload can fill a link with a long
@@ -258,17 +258,23 @@ func (l *Link) startRelay(ctx context.Context, command string, stderr io.Writer)
 	r.replies.Buffer(nil, maxRelayLine)
 	timeout := time.AfterFunc(relayTimeout, r.hangUp)
 	defer timeout.Stop()
+	printed := "" // the last line of the login's own output, which may say why the relay has not started
 	for r.replies.Scan() {
-		if strings.TrimSpace(r.replies.Text()) == relayGreeting {
+		line := strings.TrimSpace(r.replies.Text())
+		if line == relayGreeting {
 			l.relay = r
 			return 0, nil
 		}
+		printed = cmp.Or(line[:min(len(line), maxShellOutput)], printed)
 	}
 
 	timedOut := !timeout.Stop() // Stop returns false if the timer has fired.
 	err = r.close()
 	if err == nil {
 		err = errors.New("it ended without an answer")
+	}
+	if printed != "" {
+		err = fmt.Errorf("%w, and printed %s", err, display.Quote(printed))
 	}
 	if timedOut {
 		return 0, fmt.Errorf("it did not start within %s", display.Span(relayTimeout))

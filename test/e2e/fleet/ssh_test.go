@@ -98,7 +98,9 @@ func TestSettingsOfSSH(t *testing.T) {
 			}
 			s.configure(shell, c.settings+"\nHost *")
 
-			for _, args := range [][]string{{"machines", "--via=alder", "--columns=os,arch"}, {"use", "alder"}} {
+			for _, args := range [][]string{
+				{"key", "--via=alder"}, {"machines", "--via=alder", "--columns=os,arch"}, {"use", "alder"},
+			} {
 				out, err := s.pacectl(append(args, "--json")...)
 				if err != nil || !json.Valid([]byte(out)) {
 					t.Errorf("%s prints %q: %v", args[0], out, err)
@@ -113,8 +115,10 @@ func TestSettingsOfSSH(t *testing.T) {
 
 	t.Run("a login that runs something else is no success", func(t *testing.T) {
 		s.configure(lab.Script(t, s.home+"/menu", "echo Closed for today"), "")
-		_, err := s.pacectl("reject", "cedar", "--via=alder")
-		lab.Contains(t, fmt.Sprint(err), "exit status 5", "Closed for today")
+		for _, args := range [][]string{{"reject", "cedar", "--via=alder"}, {"key", "--via=alder"}} {
+			_, err := s.pacectl(args...)
+			lab.Contains(t, fmt.Sprint(err), "exit status 5", "Closed for today")
+		}
 	})
 }
 
