@@ -23,7 +23,7 @@ func WaysBackIn(ctx context.Context, send Caller, fleetID string) (warnings []st
 	// A voter that has just removed itself answers for its new fleet of one, which has no invites.
 	if err != nil || joins.FleetID != fleetID {
 		return []string{joinsAgain + "while an invite is open or auto-approve is on. If you no longer control its " +
-			"disk, end both, and then change its secrets. For the steps, read: pacectl help docs/security/README.md"}
+			"disk, end both, and then change its secrets. For the steps, read: pacectl help docs/recovery/break-in.md"}
 	}
 
 	var open []string

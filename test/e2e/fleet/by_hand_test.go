@@ -18,11 +18,16 @@ import (
 
 const passphrase = "correct horse battery"
 
-// TestSetupByHand types that page's commands on a workstation and on two machines. Both must end up configured.
+// TestSetupByHand types the manual's commands on a workstation and on two machines. Both must end up configured.
 func TestSetupByHand(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(lab.Source("docs/install/by-hand.md"))
+	page, err := os.ReadFile(lab.Source("docs/security/signers.md"))
 	lab.Check(t, err)
+	_, section, found := strings.Cut(string(page), "\n## Trust a key by hand\n")
+	if !found {
+		t.Fatal("the page has lost that section")
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
 
 	lan := lab.NewLAN(t)
 	alder := lan.Host().Node("alder").Found()
@@ -40,7 +45,7 @@ func TestSetupByHand(t *testing.T) {
 		"/etc/pace-hello", placed+"/$PACE_NAME")
 
 	typed := regexp.MustCompile(`(?m)^(alder|birch|laptop)\$ (.*)`)
-	for _, line := range typed.FindAllStringSubmatch(string(page), -1) {
+	for _, line := range typed.FindAllStringSubmatch(section, -1) {
 		node := nodes[line[1]]
 		command := ownFile.Replace(line[2])
 		cmd := node.Shell("PATH=" + tools + ":$PATH; " + command)
