@@ -20,7 +20,7 @@ import (
 //	(g) A command's verdict is true.
 //	(h) ready is skipped only for a change that asked for it.
 //	(i) The command that a status suggests exists, matches a machine, and helps; see advice_test.go.
-//	(j) Machines get what docs/bundles/rollout-rules.md says, in its order; see documented_test.go.
+//	(j) Machines get what docs/bundles/rollouts.md says, in its order; see documented_test.go.
 //	(k) apply gets a current answer from the helper, and an upgrade ends when the helper no longer asks for it.
 //	(l) No machine waits for itself, however long the chain.
 //	(m) Long downloads do not change the order, and an endless one holds up nobody for ever; see downloads_test.go.

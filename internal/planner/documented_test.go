@@ -8,7 +8,7 @@ import (
 	"pace-node/internal/planner"
 )
 
-// This file checks the sentences of docs/bundles/rollout-rules.md, docs/bundles/reference.md and
+// This file checks the sentences of docs/bundles/rollouts.md, docs/bundles/stuck.md and
 // docs/design/planner.md about who gets what, as far as checks_test.go does not.
 // Each promise is one of those sentences. The sentences that need a particular order of events are in
 // TestSequences, and those about large fleets and long times in scale_test.go.
