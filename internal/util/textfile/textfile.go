@@ -1,15 +1,58 @@
-// Package textfile turns the bytes of a user's file into text. Every reader that parses such a file starts here.
+// Package textfile turns the bytes of a user's file into text. Every reader that parses such a file starts here,
+// and no other package knows what a byte order mark looks like.
 package textfile
 
 import (
+	"bytes"
+	"strings"
+	"unicode/utf8"
+
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
+
+// UTF8Mark is the byte order mark of UTF-8.
+const UTF8Mark = "\ufeff"
 
 // Decode returns a file's text in UTF-8, without a byte order mark. It converts UTF-16 that starts with such a mark,
 // as Windows PowerShell and Notepad write it. All other bytes stay as they are, so that a parser can name invalid ones.
 func Decode(data []byte) []byte {
 	// This cannot fail, because the decoder replaces invalid UTF-16.
-	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	text, _, _ := transform.Bytes(Decoder(), data)
 	return text
 }
+
+// Decoder is Decode for a stream.
+func Decoder() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
+
+// Lines decodes a file, and splits it like strings.Split. A line ends with LF or CRLF, or with CR in a file without LF.
+// It drops the Ctrl-Z with which cmd.exe's copy ends a file.
+func Lines(data []byte) []string {
+	text := strings.TrimSuffix(string(Decode(data)), "\x1a")
+	if !strings.Contains(text, "\n") {
+		return strings.Split(text, "\r")
+	}
+
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		lines[i] = strings.TrimRight(line, "\r")
+	}
+	return lines
+}
+
+// IsUTF8 reports whether decoded text is in UTF-8. Windows-1252 has invalid bytes. UTF-16 without a byte order mark,
+// as from PowerShell's >>, has zero bytes.
+func IsUTF8(text string) bool { return utf8.ValidString(text) && !strings.Contains(text, "\x00") }
+
+// Mark returns the byte order mark that a file starts with, or "". It is for files that keep their bytes.
+func Mark(data []byte) string {
+	for _, mark := range []string{UTF8Mark, "\xff\xfe", "\xfe\xff"} {
+		if bytes.HasPrefix(data, []byte(mark)) {
+			return mark
+		}
+	}
+	return ""
+}
+
+// IsUTF16 reports whether a file starts with a byte order mark of UTF-16.
+func IsUTF16(data []byte) bool { return Mark(data) != "" && Mark(data) != UTF8Mark }
