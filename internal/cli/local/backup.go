@@ -1,7 +1,6 @@
 package local
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -268,6 +267,9 @@ const passphrasePrompt = "Passphrase of the backup: "
 // NewPassphrase is Passphrase for a new backup. A typo would make that useless, so the user must type it twice.
 func NewPassphrase(file string) ([]byte, error) {
 	passphrase, err := Passphrase(file)
+	if err == nil {
+		err = statedir.CheckPassphrase(passphrase)
+	}
 	if err != nil || file != "" {
 		return passphrase, err
 	}
@@ -276,7 +278,7 @@ func NewPassphrase(file string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(passphrase, again) {
+	if !statedir.SamePassphrase(passphrase, again) {
 		return nil, host.WithFix(statedir.ErrPassphrase, "the two passphrases differ; nothing was changed",
 			"Type the same passphrase twice.")
 	}
@@ -302,20 +304,20 @@ func Passphrase(file string) ([]byte, error) {
 	return firstLine(f)
 }
 
-// firstLine returns the passphrase in the first line of r.
+// firstLine returns the passphrase in the first line of r that is not empty.
+// It keeps the line's spaces, because an earlier backup may be encrypted with them.
 func firstLine(r io.Reader) ([]byte, error) {
-	text, err := ui.ReadLine(r)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+	text := ui.TextOf(r)
+	for {
+		line, err := ui.ReadLine(text)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, err
+		}
+		isEmpty := strings.TrimSpace(line) == "" && len(line) < statedir.MinPassphrase
+		if !isEmpty || err != nil {
+			return []byte(strings.TrimSuffix(line, "\r")), nil
+		}
 	}
-	line := []byte(text)
-
-	// Windows PowerShell writes UTF-16, and Notepad may add a byte order mark.
-	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return nil, host.NewError("the passphrase file is encoded as UTF-16", "Save it as UTF-8.")
-	}
-	line = bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("\ufeff")), []byte("\r"))
-	return line, statedir.CheckPassphrase(line)
 }
 
 func typedPassphrase() ([]byte, error) {
@@ -323,10 +325,5 @@ func typedPassphrase() ([]byte, error) {
 		return nil, host.NewError("there is no terminal to ask for the passphrase",
 			"Use --passphrase-file=FILE, or --passphrase-file=- to read it from stdin.")
 	}
-
-	passphrase, err := process.AskPassphrase(passphrasePrompt)
-	if err != nil {
-		return nil, err
-	}
-	return passphrase, statedir.CheckPassphrase(passphrase)
+	return process.AskPassphrase(passphrasePrompt)
 }

@@ -192,7 +192,7 @@ func TestPassphraseSources(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pass")
 	for text, want := range map[string]string{
 		words + "\n": words, words: words, words + "\r\nand more\n": words, "\ufeff" + words + "\r\n": words,
-		"\xff\xfe" + words: "", "short\n": "", "\n": "", strings.Repeat("x", 5000): "",
+		"short\n": "", "\n": "", strings.Repeat("x", 5000): "",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"golang.org/x/term"
+	"golang.org/x/text/transform"
+
+	"pace-node/internal/util/textfile"
 )
 
 // maxLine is far more than the longest passphrase, invite or answer.
@@ -29,6 +32,20 @@ func ReadLine(input io.Reader) (string, error) {
 	}
 	return "", fmt.Errorf("the first line of the input is longer than %d KiB", maxLine>>10)
 }
+
+// TextOf returns the text of a user's file or pipe, as textfile.Decode does, for ReadLine. It takes no more from input
+// than its caller reads, and it ends soon after the longest line.
+func TextOf(input io.Reader) io.Reader {
+	if IsTerminal(input) { // The decoder would wait for the three bytes of a byte order mark.
+		return input
+	}
+	return io.LimitReader(transform.NewReader(byteByByte{input}, textfile.Decoder()), maxLine+1)
+}
+
+// byteByByte keeps a buffered reader from reading ahead.
+type byteByByte struct{ io.Reader }
+
+func (r byteByByte) Read(p []byte) (int, error) { return r.Reader.Read(p[:min(len(p), 1)]) }
 
 // IsTerminal reports whether a person types the input.
 func IsTerminal(input io.Reader) bool {

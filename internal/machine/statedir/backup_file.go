@@ -3,7 +3,6 @@ package statedir
 // This file keeps a backup in a file, which is encrypted with a passphrase in the age format.
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +19,6 @@ import (
 )
 
 const (
-	// MinPassphrase and MaxPassphrase limit the length of a backup's passphrase, in bytes.
-	MinPassphrase = 12
-	MaxPassphrase = 1024
-
 	ageMagic      = "age-encryption.org/"
 	maxWorkFactor = 20 // for reading, so that a backup file cannot demand more than 1 GiB
 )
@@ -31,19 +26,6 @@ const (
 // BackupWorkFactor is the cost of scrypt for a new backup, which needs 2^BackupWorkFactor KiB of memory.
 // age's default of 256 MiB is too much for small boards. Only tests may lower it.
 var BackupWorkFactor = 17
-
-// CheckPassphrase refuses a passphrase that is too short, or that could not be typed in a terminal.
-func CheckPassphrase(passphrase []byte) error {
-	switch {
-	case len(passphrase) < MinPassphrase:
-		return host.WithFix(ErrPassphrase, fmt.Sprintf("the passphrase is too short: %d bytes", len(passphrase)),
-			fmt.Sprintf("Use at least %d bytes, for example five words.", MinPassphrase))
-	case len(passphrase) > MaxPassphrase || bytes.ContainsAny(passphrase, "\x00\r\n"):
-		return host.WithFix(ErrPassphrase, "the passphrase is too long or contains a line break",
-			fmt.Sprintf("Use one line of at most %d bytes.", MaxPassphrase))
-	}
-	return nil
-}
 
 // CheckBackupPath checks that path is an unused name in an existing folder.
 func CheckBackupPath(path string) error {
@@ -125,7 +107,7 @@ func WriteBackup(path string, check func(path string) error, passphrase []byte, 
 }
 
 func encrypt(out io.Writer, passphrase []byte, write func(io.Writer) error) error {
-	recipient, err := age.NewScryptRecipient(string(passphrase))
+	recipient, err := age.NewScryptRecipient(plainWords(passphrase))
 	if err != nil {
 		return err
 	}
@@ -185,21 +167,22 @@ func DecryptBackup(file *os.File, passphrase []byte) (*io.SectionReader, error) 
 		return nil, fmt.Errorf("%w: its header is wrong", ErrBackup)
 	}
 
-	key, err := age.NewScryptIdentity(string(passphrase))
-	if err != nil {
-		return nil, err
-	}
-	key.SetMaxWorkFactor(maxWorkFactor)
+	for _, spelling := range spellings(passphrase) {
+		key, err := age.NewScryptIdentity(spelling)
+		if err != nil {
+			return nil, err
+		}
+		key.SetMaxWorkFactor(maxWorkFactor)
 
-	var plain io.ReaderAt
-	var size int64
-	withScrypt(func() { plain, size, err = age.DecryptReaderAt(file, info.Size(), key) })
-	if errors.Is(err, age.ErrIncorrectIdentity) {
-		return nil, host.WithFix(ErrPassphrase, "wrong passphrase for this backup",
-			"Use the passphrase that the backup was made with. It cannot be recovered.")
+		var plain io.ReaderAt
+		var size int64
+		withScrypt(func() { plain, size, err = age.DecryptReaderAt(file, info.Size(), key) })
+		if err == nil {
+			return io.NewSectionReader(plain, 0, size), nil
+		}
+		if !errors.Is(err, age.ErrIncorrectIdentity) {
+			return nil, fmt.Errorf("%w: %w", ErrBackup, err)
+		}
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrBackup, err)
-	}
-	return io.NewSectionReader(plain, 0, size), nil
+	return nil, wrongPassphrase(passphrase)
 }
