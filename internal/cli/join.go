@@ -72,13 +72,33 @@ func joinFleet(s *session.Session, typed string, noWait bool) error {
 	return s.UI.Done(done, err)
 }
 
+// readInvite reads lines until the invite is whole, because a mail program or an editor may have wrapped it.
+// On a terminal, the shell would otherwise run the other lines as commands.
 func readInvite(out *ui.Console) string {
+	const maxLines = 1000
+
 	prompt := ""
 	if out.Interactive() {
 		prompt = "Paste the invite: "
-	} else {
-		out.Stdin = io.MultiReader(out.Stdin, strings.NewReader("\n")) // A pipe may end without a newline.
 	}
-	typed, _ := out.Ask(prompt)
+	isTyped := out.Interactive() || ui.IsTerminal(out.Stdin)
+
+	typed, _ := out.AskWith(prompt, func(input io.Reader) (all string, _ error) {
+		if !isTyped {
+			input = ui.TextOf(input)
+		}
+		for i := range maxLines {
+			line, err := ui.ReadLine(input)
+			all += line
+			givesUp := isTyped && i > 0 && strings.TrimSpace(line) == ""
+			if err != nil || givesUp || !invite.MayContinue(all) {
+				break
+			}
+			if out.Interactive() && i == 0 {
+				out.Note("the invite is not complete yet; paste the rest, or press Enter to stop")
+			}
+		}
+		return all, nil
+	})
 	return typed
 }

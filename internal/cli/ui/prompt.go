@@ -2,6 +2,7 @@ package ui
 
 import (
 	"fmt"
+	"io"
 	"strings"
 
 	"pace-node/internal/system/process"
@@ -15,7 +16,10 @@ func (c *Console) Interactive() bool { return c.Terminal.Interactive && !c.JSON 
 
 // Ask prints a question and returns the answer. It returns false at the end of input and on an interrupt.
 // On a terminal, only what is typed after the question counts.
-func (c *Console) Ask(question string) (answer string, ok bool) {
+func (c *Console) Ask(question string) (answer string, ok bool) { return c.AskWith(question, ReadLine) }
+
+// AskWith is Ask for an answer that read takes from the input.
+func (c *Console) AskWith(question string, read func(io.Reader) (string, error)) (answer string, ok bool) {
 	if err := process.DiscardTyped(c.Stdin); err != nil {
 		c.Note("%v", err)
 		return "", false
@@ -26,7 +30,7 @@ func (c *Console) Ask(question string) (answer string, ok bool) {
 	answers := make(chan string, 1)
 	go func() {
 		defer close(answers)
-		if line, err := ReadLine(c.Stdin); err == nil {
+		if line, err := read(c.Stdin); err == nil {
 			answers <- strings.TrimSpace(line)
 		}
 	}()
