@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/textfile"
 )
 
 // Keys returns the trusted keys of all fleets; none if the file is missing. To verify a signature, use KeysFor.
@@ -31,9 +32,8 @@ func (h Home) Keys() ([]signed.Key, error) {
 		return nil, fmt.Errorf("cannot use the trusted keys: %w", err)
 	}
 
-	const byteOrderMark = "\ufeff" // Some editors start a file with it.
 	var keys []signed.Key
-	for i, line := range strings.Split(strings.TrimPrefix(string(data), byteOrderMark), "\n") {
+	for i, line := range textfile.Lines(data) {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue

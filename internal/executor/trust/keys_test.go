@@ -8,10 +8,11 @@ import (
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/format/signed"
 	"pace-node/test/bundletest"
+	"pace-node/test/textforms"
 )
 
-func TestKeysWithByteOrderMark(t *testing.T) {
-	line := bundletest.NewKey(t).Public.String() + "\r\n"
+func TestKeysAreReadInEveryForm(t *testing.T) {
+	line := bundletest.NewKey(t).Public.String() + "\n"
 	if _, err := signed.ParseKey([]byte("\ufeff" + line)); err != nil {
 		t.Error(err)
 	}
@@ -20,11 +21,13 @@ func TestKeysWithByteOrderMark(t *testing.T) {
 		t.Fatal(err)
 	}
 	home := trust.Locate(dir)
-	if err := os.WriteFile(home.KeysFile, []byte("\ufeff# comment\r\n"+line), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if keys, err := home.Keys(); err != nil || len(keys) != 1 {
-		t.Errorf("got %v, %v", keys, err)
+	for name, content := range textforms.Of("# comment\n" + line) {
+		if err := os.WriteFile(home.KeysFile, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if keys, err := home.Keys(); err != nil || len(keys) != 1 {
+			t.Errorf("%s: got %v, %v", name, keys, err)
+		}
 	}
 }
 

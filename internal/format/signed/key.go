@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/textfile"
 )
 
 // Key is an operator's public SSH key.
@@ -30,14 +31,34 @@ func (k Key) String() string {
 }
 
 // ParseKey parses the content of a .pub file: exactly one key, without authorized_keys options.
-func ParseKey(line []byte) (Key, error) {
-	const byteOrderMark = "\ufeff" // Some Windows editors put it at the start of a file.
-	key, comment, options, rest, err := ssh.ParseAuthorizedKey(bytes.TrimPrefix(line, []byte(byteOrderMark)))
-	isOneBareKey := len(options) == 0 && len(bytes.TrimSpace(rest)) == 0
-	if err != nil || !isOneBareKey {
-		return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub")
+func ParseKey(file []byte) (Key, error) {
+	text := strings.Join(textfile.Lines(file), "\n")
+	text = strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " ")) // A web page may have no-break spaces.
+	if quoted, isQuoted := strings.CutPrefix(text, `"`); isQuoted {   // cmd.exe's echo writes its quotes too.
+		text = strings.TrimSuffix(quoted, `"`)
 	}
-	return Key{PublicKey: key, Comment: keyText(comment)}, CheckKeyType(key)
+
+	key, comment, options, rest, err := ssh.ParseAuthorizedKey([]byte(text))
+	var cause string
+	switch {
+	case err == nil && len(options) > 0:
+		cause = "it has other words before the key"
+	case err == nil && len(rest) > 0:
+		cause = "it has more lines after the key"
+	case err == nil:
+		return Key{PublicKey: key, Comment: keyText(comment)}, CheckKeyType(key)
+	case text == "":
+		cause = "it is empty"
+	case !textfile.IsUTF8(text):
+		cause = "it is not in UTF-8"
+	case strings.HasPrefix(text, "---- BEGIN SSH2"), strings.HasPrefix(text, "PuTTY-User-Key-File"):
+		cause = "it is in PuTTY's format; export it from PuTTYgen in OpenSSH's format"
+	case strings.Contains(text, " AAAA"), strings.Contains(text, "\nAAAA"): // Each key's base64 starts so.
+		cause = "the key is cut off, mistyped or wrapped over several lines"
+	default: // Do not quote the parser's error, because a wrong file may hold a secret.
+		cause = "it has none"
+	}
+	return Key{}, errors.New("expected one public SSH key, such as the content of ~/.ssh/id_ed25519.pub, but " + cause)
 }
 
 // MarshalText returns the key's line in a signer list or a file of trusted keys.
