@@ -17,6 +17,7 @@ import (
 	"strings"
 	"text/template"
 	"text/template/parse"
+	"unicode/utf8"
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/terms"
@@ -28,6 +29,8 @@ type prepared struct {
 	source   string
 	ownPaths []parse.Pos // the paths that start at the machine that renders, and not at an item
 	secrets  []string    // see list.Entry.Secrets; a name may be there several times
+
+	invalidText *parse.StringNode // the first text in quotes that is not in UTF-8, or nil
 
 	// These are needed on every machine, because they are outside of any if, range and with.
 	values    []need // each has the names after .Values
@@ -140,6 +143,10 @@ func (w *rewriter) walk(node parse.Node, s scope) (steps int64) {
 		steps = w.walk(node.Pipe, s)
 	case *parse.PipeNode:
 		steps = w.walkPipe(node, s)
+	case *parse.StringNode:
+		if w.invalidText == nil && !utf8.ValidString(node.Quoted) {
+			w.invalidText = node
+		}
 	case *parse.ChainNode:
 		steps = w.walk(node.Node, s) + int64(len(node.Field))
 	case *parse.FieldNode:
