@@ -20,6 +20,7 @@ import (
 	"pace-node/internal/machine/host"
 	"pace-node/internal/membership/invite"
 	"pace-node/internal/transport/proxy"
+	"pace-node/internal/util/textfile"
 )
 
 // HideSecretsFlag runs HideSecrets. It is only for the service's unit, and the packages' scripts.
@@ -171,6 +172,7 @@ func (f optionsFile) set(option, value string) error {
 	if err != nil {
 		return err
 	}
+	text = textfile.Decode(text)
 	wanted := yamlValues(text)
 
 	// The old value may be in quotes or in a block, and may be folded over several lines.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"pace-node/internal/machine/config"
+	"pace-node/test/textforms"
 )
 
 func TestASecretLeavesTheOptionsFileInAnyLayout(t *testing.T) {
@@ -19,6 +20,7 @@ func TestASecretLeavesTheOptionsFileInAnyLayout(t *testing.T) {
 		"# mine\n{name: birch, join: pace1-ab}",
 		"# mine\njoin: >-\n  pace1-a\n  b\nname: birch\n",
 		"# mine\njoin: |\n  pace1-ab\nname: birch\n",
+		textforms.UTF16("# mine\r\njoin: pace1-ab\r\nname: birch\r\n"),
 	} {
 		file := optionsFile(filepath.Join(t.TempDir(), "options.yaml"))
 		if err := os.WriteFile(file.path(), []byte(text), 0o644); err != nil {

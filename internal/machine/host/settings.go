@@ -10,9 +10,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"pace-node/internal/machine/config"
+	"pace-node/internal/util/textfile"
 )
 
 // Setting is a stored value and its location.
@@ -45,8 +45,7 @@ var (
 	envComment    = regexp.MustCompile(`^[ \t]*(?:[#;].*)?(?:\n|$)`)
 	envAssignment = regexp.MustCompile( // Group 1 is the name, and group 2 is the value with its quotes.
 		`^[ \t]*(?:export +)?([A-Za-z_]\w*)[ \t]*=[ \t]*(` + envPart + `*?)[ \t]*(?:\n|$)`)
-	envParts       = regexp.MustCompile(envPart)
-	carriageReturn = regexp.MustCompile(`\r+(\n|$)`)
+	envParts = regexp.MustCompile(envPart)
 
 	envEscaper   = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`")
 	envUnescaper = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\$`, "$", "\\`", "`", "\\\n", "")
@@ -66,12 +65,11 @@ func (f EnvFile) parse() (entries []envEntry, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if len(data) > 1<<20 || !utf8.Valid(data) {
-		return nil, fmt.Errorf("%s: expected at most 1 MiB of UTF-8 text", f)
+	if len(data) > 1<<20 {
+		return nil, fmt.Errorf("%s: expected at most 1 MiB of text", f)
 	}
 
-	// Windows editors add carriage returns and a byte order mark.
-	text := strings.TrimPrefix(carriageReturn.ReplaceAllString(string(data), "$1"), "\ufeff")
+	text := strings.Join(textfile.Lines(data), "\n")
 	for line := 1; text != ""; {
 		// Take the next entry from the start of text. If that is neither a comment, a blank line nor an assignment,
 		// entry.text stays empty.
@@ -81,7 +79,14 @@ func (f EnvFile) parse() (entries []envEntry, err error) {
 			entry.text = match[0]
 			entry.key = match[1]
 			entry.Value = envParts.ReplaceAllStringFunc(match[2], unquote)
-		} else if entry.text == "" {
+		}
+
+		// A comment may be in a code page such as Windows-1252, but a value would be misread.
+		firstLine, _, _ := strings.Cut(text, "\n")
+		if !textfile.IsUTF8(entry.Value) || strings.Contains(firstLine, "\x00") {
+			return nil, fmt.Errorf("%s: it is not in UTF-8; save the file as UTF-8", entry.Where)
+		}
+		if entry.text == "" {
 			return nil, fmt.Errorf("%s: expected NAME=value, with all quotation marks closed", entry.Where)
 		}
 
