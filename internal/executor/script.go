@@ -18,6 +18,7 @@ import (
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/util/redact"
+	"pace-node/internal/util/textfile"
 )
 
 // scriptRunner runs one script of a bundle, and records its output. Every script of an attempt starts in its method
@@ -205,6 +206,10 @@ func (r *scriptRunner) invoke(call invocation) (string, error) {
 		return "", r.ctx.Err() // The node is stopping, but the script runs on. After the restart, its log continues.
 	}
 	out.Flush()
+	if end := []byte(out.End()); name == signed.ReadyScript && textfile.IsUTF16(end) { // Its last line is its reason.
+		out.EndWith(textfile.Decode(end)) // This masks secrets again, now that they are readable.
+		out.Flush()
+	}
 
 	status := 0
 	switch exit, exited := errors.AsType[scripts.ExitError](err); {

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
+
+	"pace-node/internal/util/textfile"
 )
 
 // Facts are what a machine reports about itself, by name. The machine could lie, so a fact must never decide who gets
@@ -88,10 +91,9 @@ func (f Facts) Valid() bool {
 // ParseFacts reads the NAME=VALUE lines of a facts script. It skips a line that it cannot use, and cuts a long
 // value. The fact FactScriptError then describes the first line that was skipped or cut.
 func ParseFacts(output string) Facts {
-	const byteOrderMark = "\ufeff"
 	facts := Facts{}
 	firstProblem := ""
-	for i, line := range strings.Split(strings.TrimPrefix(output, byteOrderMark), "\n") {
+	for i, line := range textfile.Lines([]byte(output)) {
 		problem := facts.addLine(strings.TrimSpace(line))
 		if problem != "" && firstProblem == "" {
 			firstProblem = fmt.Sprintf("line %d of the output %s", i+1, problem)
@@ -103,10 +105,13 @@ func ParseFacts(output string) Facts {
 
 // addLine stores the fact of one line. It returns what is wrong with the line, as the end of a sentence, or "".
 func (f Facts) addLine(line string) (problem string) {
+	const notUTF8 = "is not in UTF-8"
 	name, value, assigns := strings.Cut(line, "=")
 	switch {
 	case line == "":
 		return ""
+	case strings.Contains(name, "\x00"):
+		return notUTF8
 	case !assigns || !ValidFactName(name):
 		return "is not NAME=VALUE with a lower-case name"
 	case slices.Contains(BuiltInFacts, name) || IsAboutScript(name):
@@ -121,6 +126,9 @@ func (f Facts) addLine(line string) (problem string) {
 	}
 	if len(Printable(strings.TrimSpace(value))) > maxFactValue {
 		return fmt.Sprintf("was cut after %d bytes", maxFactValue)
+	}
+	if strings.ContainsRune(value, utf8.RuneError) { // The executor has replaced the invalid bytes.
+		return notUTF8
 	}
 	return ""
 }

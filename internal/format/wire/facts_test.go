@@ -5,6 +5,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"pace-node/test/textforms"
 )
 
 func TestParseFacts(t *testing.T) {
@@ -18,6 +20,17 @@ func TestParseFacts(t *testing.T) {
 		if failed != wantError || !maps.Equal(facts, Facts{"model": "T14"}) {
 			t.Errorf("%q: got %v, and an error: %v", output, facts, failed)
 		}
+	}
+}
+
+func TestFactsAreReadInEveryForm(t *testing.T) {
+	for name, output := range textforms.Of("site=Malmö\nmodel=T14\n") {
+		if facts := ParseFacts(output); !maps.Equal(facts, Facts{"site": "Malmö", "model": "T14"}) {
+			t.Errorf("%s: got %v", name, facts)
+		}
+	}
+	if facts := ParseFacts("site=Malm\ufffd\n"); facts[FactScriptError] == "" {
+		t.Errorf("a lost letter is not reported: %v", facts)
 	}
 }
 

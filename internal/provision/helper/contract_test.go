@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"pace-node/test/textforms"
 )
 
 const goodAnswer = `{"configuration":{"password":"SECRET"}}`
@@ -21,7 +23,8 @@ func TestParseAnswer(t *testing.T) {
 	for _, c := range []struct{ text, reason string }{
 		{goodAnswer, ""},
 		{"\ufeff" + goodAnswer, ""},
-		{"\xff\xfe{\x00}\x00", reasonOutput},
+		{textforms.UTF16(goodAnswer + "\r\n"), ""},
+		{"{\x00}\x00", reasonOutput},
 		{" \n" + goodAnswer + "\n\n", ""},
 		{`{"configuration":{"a":"b"},"unknown":[1,2,{}],"certificate":null,"ssldir":"/anything"}`, ""},
 		{`{"defer":true}`, ""},
