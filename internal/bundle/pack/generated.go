@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"pace-node/internal/util/textfile"
 )
 
 // checkOtherRules refuses the files that the checkout's other rules ignore, until the filter decides about them.
@@ -145,7 +147,7 @@ func readRules(file string) string {
 		return ""
 	}
 	text, _ := os.ReadFile(file)
-	return joinAccents(strings.TrimPrefix(string(text), utf8Mark))
+	return joinAccents(string(textfile.Decode(text)))
 }
 
 // dropRulesFor deletes rules from a temporary checkout, until none ignores name.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"pace-node/internal/util/lazy"
+	"pace-node/internal/util/textfile"
 )
 
 // This file keeps the passwords of Ansible's vaults out of a bundle, because every machine can read it.
@@ -99,7 +100,7 @@ func (f *openedFolder) isOutside(file string) bool {
 
 // vaultFilesInConfig returns the files that an ansible.cfg in dir names as the vault's passwords.
 func vaultFilesInConfig(dir string, config []byte) (files []string) {
-	for _, setting := range vaultSetting().FindAllSubmatch(config, -1) {
+	for _, setting := range vaultSetting().FindAllSubmatch(textfile.Decode(config), -1) {
 		for line := range strings.SplitSeq(string(setting[1]), "\n") {
 			value, _, _ := strings.Cut(line, ";") // A semicolon starts a comment.
 			files = append(files, vaultFiles(dir, value)...)

@@ -11,6 +11,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+
+	"pace-node/internal/util/textfile"
 )
 
 const (
@@ -118,7 +120,7 @@ func (f *Finder) Find(content []byte) (names []string) {
 
 // withoutSpace returns a copy of a text without its byte order mark, its white space and its NUL bytes.
 func withoutSpace(text []byte) []byte {
-	text = bytes.TrimPrefix(bytes.TrimPrefix(text, []byte("\ufeff")), []byte("\xff\xfe"))
+	text = text[len(textfile.Mark(text)):]
 	kept := make([]byte, 0, len(text))
 	for _, b := range text {
 		if b > ' ' || (b != 0 && b != ' ' && b != '\t' && b != '\r' && b != '\n') {
