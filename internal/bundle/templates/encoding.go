@@ -4,10 +4,16 @@ package templates
 // So it may be in a code page such as Windows-1252. Values are in UTF-8, and fit such a text only if they are ASCII.
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"pace-node/internal/bundle/list"
 )
+
+var errTwoEncodings = errors.New("this line is not in UTF-8, but a value has a letter in UTF-8, " +
+	"so the file would have two encodings; save the template as UTF-8")
 
 // watchEncoding makes a template that is not in UTF-8 record whether it prints a value that is.
 func (t *prepared) watchEncoding(current *rendering) {
@@ -31,15 +37,21 @@ func (t *prepared) twoEncodings() error {
 			break
 		}
 	}
-	return fmt.Errorf("%s:%d: this line is not in UTF-8, but a value has a letter in UTF-8, "+
-		"so the file would have two encodings; save the template as UTF-8", t.Name(), number)
+	return fmt.Errorf("%s:%d: %w", t.Name(), number, errTwoEncodings)
 }
 
-// checkQuotedTexts refuses a text in quotes that is not in UTF-8. It equals no value, and Go replaces its letters.
-func (t *prepared) checkQuotedTexts() error {
-	if t.invalidText == nil {
-		return nil
+// checkEncoding is the part of Check for a template that is not in UTF-8.
+func (r *Renderer) checkEncoding(e list.Entry, t *prepared) error {
+	if t.invalidText != nil { // It equals no value, and Go replaces its letters.
+		return fmt.Errorf("%s: this text is not in UTF-8, so its letters would be misread; save the template as UTF-8",
+			t.locate(t.invalidText.Pos))
 	}
-	return fmt.Errorf("%s: this text is not in UTF-8, so its letters would be misread; save the template as UTF-8",
-		t.locate(t.invalidText.Pos))
+
+	// A push renders the files of listed machines. Without such a list, all machines have the same values.
+	if len(r.list.Machines) == 0 && !utf8.ValidString(t.source) {
+		if _, err := r.Render(e, []byte(t.source), list.Machine{}, Placeholders); errors.Is(err, errTwoEncodings) {
+			return err
+		}
+	}
+	return nil
 }
