@@ -62,7 +62,8 @@ func spellings(passphrase []byte) (all []string) {
 // errNotUTF8 is for a passphrase in a code page, whose letters have other bytes on another computer or keyboard.
 func errNotUTF8(consequence string) error {
 	return host.WithFix(ErrPassphrase, "the passphrase is not in UTF-8, "+consequence,
-		"Save its file as UTF-8 in an editor. The echo of cmd.exe writes letters such as ä in another encoding.")
+		"Type the words into a new file, and save that as UTF-8, which the echo of cmd.exe does not do. "+
+			"Keep the old file, because earlier backups may need it.")
 }
 
 // CheckPassphrase refuses a passphrase for a new backup if it is too short, or could not be typed in a terminal.
