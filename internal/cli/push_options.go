@@ -39,7 +39,7 @@ func readOptionsFile(folder string) ([]byte, error) {
 		return nil, ui.UsageError("Name the folder by a path without that link.", "%v", err)
 	}
 
-	data, err := os.ReadFile(file)
+	data, err := paceyaml.ReadFile(os.Open, file)
 	if err != nil {
 		return nil, ui.UsageError("Make the file readable, and try again.", "%v", err)
 	}
@@ -67,8 +67,7 @@ func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error
 		return ui.UsageError(keysHint, "%s", paceyaml.Explain(file, err))
 	}
 	if err != nil {
-		return ui.UsageError(`Write one "key: value" per line. Quote patterns, as in: exclude: ["*.iso", tests]`,
-			"%s", paceyaml.Explain(file, err))
+		return ui.UsageError("Fix that, and try again.", "%s", paceyaml.Explain(file, err))
 	}
 
 	var seen []string

@@ -84,6 +84,8 @@ func checkText(key string, value *yaml.Node) error {
 		return errors.New("it is empty; give it a value, or leave it out")
 	case key != "from" && key != "then" && strings.Contains(value.Value, "{{"):
 		return errNoTemplate
+	case key != "then":
+		return config.CheckName(value)
 	}
 	return config.CheckPlain(value)
 }

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -20,6 +22,19 @@ var listKeys = []string{"files", "values", "machines"}
 
 const nullTag = "!!null"
 
+// MaxSize limits pace.yaml, in bytes. That leaves 1,600 bytes for each machine of the largest fleet.
+const MaxSize = 16 << 20
+
+// ReadFile returns a file's bytes for ReadList and ReadOptions. It stops as soon as they would refuse the size.
+func ReadFile(open func(name string) (*os.File, error), name string) ([]byte, error) {
+	file, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, MaxSize+1))
+}
+
 // List is the part of pace.yaml that is signed, as it was written.
 type List struct {
 	Keys     []string // those of files, values and machines that the file has, even if they are empty
@@ -30,7 +45,7 @@ type List struct {
 
 // ReadList reads the keys files, values and machines.
 func ReadList(data []byte) (l List, err error) {
-	pairs, err := config.ReadMapping(data)
+	pairs, err := config.ReadMapping(data, MaxSize)
 	if err != nil {
 		return List{}, err
 	}
@@ -67,8 +82,8 @@ func ReadList(data []byte) (l List, err error) {
 
 // These limit the file, with each alias replaced by what it stands for. Aliases could otherwise multiply without end.
 const (
-	maxExpanded  = 8 << 20 // bytes
-	bytesPerNode = 20      // counted for each key and value, beside its text
+	maxExpanded  = 32 << 20 // bytes
+	bytesPerNode = 20       // counted for each key and value, beside its text
 	maxDepth     = 100
 )
 
@@ -77,14 +92,14 @@ const (
 func checkNodes(nodes []*yaml.Node, room *int, depthLeft int) error {
 	for _, written := range nodes {
 		node := withoutAlias(written)
-		*room -= bytesPerNode + len(node.Value)
+		*room -= bytesPerNode + encodedSize(node.Value)
 		hasOwnTag := node.Style&yaml.TaggedStyle != 0 && node.Tag != "!!str"
 
 		var err error
 		switch {
 		case *room < 0 || depthLeft == 0:
 			err = errTooLarge
-		case hasOwnTag: // as in Ansible's !vault
+		case hasOwnTag: // such as !!int, which would change nothing
 			return fmt.Errorf("line %d: the tag %s has no meaning here; put a text that starts with ! in quotes",
 				node.Line, quote(node.Tag))
 		case node.Kind == yaml.MappingNode && !hasPlainKeys(node):
@@ -106,7 +121,19 @@ func checkNodes(nodes []*yaml.Node, room *int, depthLeft int) error {
 	return nil
 }
 
-var errTooLarge = errors.New("with its aliases, the file is too large or too deep; share data with the key values")
+var errTooLarge = fmt.Errorf("with its aliases, the file has more than %d MiB or %d levels; "+
+	"share data with the key values", maxExpanded>>20, maxDepth)
+
+// encodedSize returns about the bytes of a text in the signed list, where JSON writes < as \u003c.
+func encodedSize(text string) int {
+	size := len(text)
+	for _, c := range []byte(text) {
+		if c == '<' || c == '>' || c == '&' || (c < ' ' && c != '\n') {
+			size += len(`u003c`)
+		}
+	}
+	return size
+}
 
 func hasPlainKeys(mapping *yaml.Node) bool {
 	for pair := range slices.Chunk(mapping.Content, 2) {
@@ -133,7 +160,7 @@ type Option struct {
 
 // ReadOptions reads all keys that ReadList skips. known has the names of the flags.
 func ReadOptions(data []byte, known []string) (options []Option, err error) {
-	pairs, err := config.ReadMapping(data)
+	pairs, err := config.ReadMapping(data, MaxSize)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +180,7 @@ func ReadOptions(data []byte, known []string) (options []Option, err error) {
 			items = value.Content
 		}
 		for _, item := range items {
-			if err := config.CheckPlain(item); err != nil {
+			if err := config.CheckName(item); err != nil {
 				return nil, fmt.Errorf("line %d: invalid %s: %w", item.Line, quote(key.Value), err)
 			}
 			option.Values = append(option.Values, item.Value)
@@ -179,7 +206,7 @@ func (e UnknownKeyError) Error() string {
 
 // Explain puts the name of the file before an error of this package, as in "pace.yaml line 3: …".
 func Explain(file string, err error) string {
-	text := strings.TrimPrefix(err.Error(), "yaml: ") // The parser's own errors start with that.
+	text := err.Error()
 	if strings.HasPrefix(text, "line ") {
 		return file + " " + text
 	}

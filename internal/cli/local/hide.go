@@ -195,7 +195,7 @@ func (f optionsFile) set(option, value string) error {
 // yamlValues returns nothing for an invalid file, and "" for a list.
 func yamlValues(text []byte) map[string]string {
 	values := map[string]string{}
-	nodes, _ := config.ReadMapping(text)
+	nodes, _ := config.ReadMapping(text, config.MaxFile)
 	for i := 0; i+1 < len(nodes); i += 2 {
 		values[nodes[i].Value] = nodes[i+1].Value
 	}

@@ -1,20 +1,21 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
 )
 
+// MaxFile limits the --config file, in bytes.
+const MaxFile = 1 << 20
+
 // loadFile applies the --config file: one YAML mapping whose keys are option names with underscores.
 func (l *loader) loadFile(name string, data []byte) error {
-	pairs, err := ReadMapping(data)
+	pairs, err := ReadMapping(data, MaxFile)
 	if err != nil {
-		return &InvalidError{Where: name, Why: err.Error(), Remedy: `write one "key: value" per line`}
+		return &InvalidError{Where: name, Why: err.Error(), Remedy: "correct the file"}
 	}
 
 	seen := map[*option]bool{}
@@ -45,31 +46,6 @@ func (l *loader) loadFile(name string, data []byte) error {
 	return nil
 }
 
-// ReadMapping returns a YAML document's keys and values, alternating.
-func ReadMapping(data []byte) ([]*yaml.Node, error) {
-	if len(data) > 1<<20 {
-		return nil, errors.New("the file is larger than 1 MiB")
-	}
-
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	var doc yaml.Node
-	err := decoder.Decode(&doc)
-	if errors.Is(err, io.EOF) { // an empty file
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, errors.New("expected only one YAML document")
-	}
-
-	root := doc.Content[0]
-	empty := root.Kind == yaml.ScalarNode && root.Tag == "!!null"
-	valid := root.Kind == yaml.MappingNode || empty
-	return root.Content, expect(valid, "a YAML mapping") // The error is nil if valid.
-}
-
 // fileValues converts a YAML value to the texts that the option's flag would take.
 func (o *option) fileValues(node *yaml.Node) (values []string, err error) {
 	items := []*yaml.Node{node}
@@ -92,7 +68,8 @@ func CheckPlain(node *yaml.Node) error {
 	case node.Kind != yaml.ScalarNode:
 		return errors.New("expected a plain value, not a list, mapping or alias")
 	case node.Tag == "!!null":
-		return errors.New(`the value is missing; write "" for an empty one`)
+		return errors.New(`the value is missing; write "" for an empty one, ` +
+			"and put a text in quotes if it starts with #, or is ~ or null")
 	}
 	return nil
 }

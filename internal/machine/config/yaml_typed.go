@@ -1,0 +1,174 @@
+package config
+
+// This file finds valid YAML that does not mean what was typed, such as "then: ! grep x" and "C:\temp".
+// The parsed values no longer show that, so it reads the text at each value's position.
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+
+	"go.yaml.in/yaml/v3"
+
+	"pace-node/internal/util/lazy"
+)
+
+var (
+	// knownTag matches the tags of YAML's own types, which are typed on purpose.
+	knownTag = lazy.Regexp(`^!!(str|int|float|bool|null|seq|map)(\s|$)`)
+
+	// The next two match the text between double quotes.
+	// windowsPath matches a backslash after a drive, a server, a dot, a variable or a key of the registry.
+	windowsPath = lazy.Regexp(`(^|[\s=;,('>]|\\")([A-Za-z]:|\\\\[\w.$-]+|\.\.?|%\w\w+%|\$env:\w+|HK[A-Z_]+:?)` +
+		`\\([^\Wx]([\w\\.]|$)|x[^01])`)
+	// oddEscape matches an escape that is rather the start of a word, as in \bin, \root and \033, or a shell's "\ ".
+	oddEscape = lazy.Regexp(`(^|[^\\])(\\\\)*\\([abefrvLNP][A-Za-z]|0\w)|[^\s\\](\\\\)*\\ `)
+
+	// numberSign matches the rest of a line if that is a number or a color, as in "Room #5" and "red #ff0000".
+	numberSign = lazy.Regexp(`^ #(\d|[[:xdigit:]]{6}\b)`)
+)
+
+// typedChecker compares the nodes of a document with its text.
+type typedChecker struct {
+	cursor
+	aliased map[*yaml.Node]bool
+}
+
+func checkTyped(root *yaml.Node, text []byte) error {
+	c := &typedChecker{cursor: cursor{text: text}, aliased: map[*yaml.Node]bool{}}
+	c.findAliased(root)
+	return c.check(root, "")
+}
+
+func (c *typedChecker) findAliased(node *yaml.Node) {
+	if node.Alias != nil {
+		c.aliased[node.Alias] = true
+	}
+	for _, child := range node.Content {
+		c.findAliased(child)
+	}
+}
+
+// check checks a node and all below it. key is the node's own key, or "".
+func (c *typedChecker) check(node *yaml.Node, key string) error {
+	if err := c.checkOne(node, key); err != nil {
+		return fmt.Errorf("line %d: %w", node.Line, err)
+	}
+
+	for i, child := range node.Content {
+		key := ""
+		if node.Kind == yaml.MappingNode && i%2 == 1 {
+			key = node.Content[i-1].Value
+		}
+		if err := c.check(child, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *typedChecker) checkOne(node *yaml.Node, key string) error {
+	written := c.seek(node.Line, node.Column)
+	if rest, hasAnchor := bytes.CutPrefix(written, []byte("&"+node.Anchor)); hasAnchor && node.Anchor != "" {
+		written = bytes.TrimLeftFunc(rest, unicode.IsSpace)
+	}
+	if bytes.HasPrefix(written, []byte("!")) {
+		tag := knownTag().Find(written[:min(len(written), 10)])
+		if tag == nil {
+			return errors.New("YAML reads ! as a tag, and drops it; if a text starts with !, " + adviseQuotes +
+				". A selector cannot be negated, so name the labels that you want")
+		}
+		written = bytes.TrimLeftFunc(written[len(tag):], unicode.IsSpace)
+	}
+
+	switch {
+	case node.Kind != yaml.ScalarNode:
+	case node.Style&yaml.DoubleQuotedStyle != 0:
+		return checkEscapes(written)
+	case node.Style != 0:
+	case node.Anchor != "" && !c.aliased[node] && !isMeantAsAnchor(node, key):
+		return errors.New("YAML reads & as an anchor, which nothing uses; remove it, or " + adviseQuotes)
+	default:
+		return checkUnquoted(node, written, key)
+	}
+	return nil
+}
+
+// isMeantAsAnchor reports whether an anchor is surely no part of a text, as in "port: &p 80" and "user: &db_user shop".
+func isMeantAsAnchor(node *yaml.Node, key string) bool {
+	isNamedAfterKey := key != "" && strings.Contains(strings.ToLower(node.Anchor), strings.ToLower(key))
+	return isNamedAfterKey || len(node.Anchor) == 1 || node.Tag == "!!int" || node.Tag == "!!bool"
+}
+
+// checkEscapes checks the double-quoted text at the start of written.
+func checkEscapes(written []byte) error {
+	hasEscape := false
+	end := 1
+	for ; end < len(written) && written[end] != '"'; end++ {
+		if written[end] == '\\' {
+			hasEscape = true
+			end++
+		}
+	}
+	if !hasEscape {
+		return nil
+	}
+
+	if text := written[1:min(end, len(written))]; windowsPath().Match(text) || oddEscape().Match(text) {
+		return errors.New(adviseSingleQuotes + `. If you mean the escape, write its code, such as \x0a for \n`)
+	}
+	return nil
+}
+
+// checkUnquoted checks a text without quotes, which is at the start of written.
+func checkUnquoted(node *yaml.Node, written []byte, key string) error {
+	if strings.HasPrefix(node.Value, "\u00a0") || strings.HasPrefix(node.Value, "\u3000") {
+		return errors.New("it has a special space, as from a web page; replace it with a plain space")
+	}
+
+	rest, isOneLine := bytes.CutPrefix(written, []byte(node.Value))
+	if !isOneLine {
+		_, next := cutLine(written)
+		if key == "" && bytes.HasPrefix(bytes.TrimSpace(next), []byte("- ")) {
+			return errors.New("YAML joins the next item to this one, because it is indented more; align the dashes")
+		}
+		return nil
+	}
+	if node.Tag != "!!str" || !bytes.HasPrefix(bytes.TrimLeft(rest, " \t"), []byte("#")) {
+		return nil
+	}
+
+	comment, _ := cutLine(rest)
+	isCut := numberSign().Match(comment)
+	if quote := unclosedQuote(node.Value); quote != 0 {
+		isCut = isCut || bytes.IndexByte(comment, quote) >= 0
+	}
+	if isCut {
+		return errors.New(`YAML reads " #" as a comment, and drops the rest of the line; ` +
+			"put the whole text in quotes, or the comment on a line of its own")
+	}
+	return nil
+}
+
+// unclosedQuote returns the quote that a command leaves open, or 0. An apostrophe inside a word opens none.
+func unclosedQuote(text string) (open byte) {
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == open:
+			open = 0
+		case open == 0 && (c == '"' || c == '\'') && i > 0 && strings.IndexByte(" =(", text[i-1]) >= 0:
+			open = c
+		}
+	}
+	return open
+}
+
+// CheckName is CheckPlain for a path or a name, in which an escape for a tab or a line break is always a mistake.
+func CheckName(node *yaml.Node) error {
+	if node.Style&yaml.DoubleQuotedStyle != 0 && strings.ContainsFunc(node.Value, unicode.IsControl) {
+		return errors.New("it has a control character; " + adviseSingleQuotes)
+	}
+	return CheckPlain(node)
+}
