@@ -64,9 +64,7 @@ func Render(dir string, machine list.Machine, secrets templates.Secrets) (Target
 	}
 
 	target := Target{Dir: dir}
-	if target.Variables, err = renderer.Variables(machine.Name); err != nil {
-		return Target{}, err
-	}
+	target.Variables, _ = renderer.Variables(machine.Name) // push has checked that nothing reads those left out.
 	for _, entry := range all.For(machine) {
 		want := ledger.Want{
 			Path: entry.To, Executable: entry.Executable, Owner: entry.Owner, Mode: entry.NamedMode(),

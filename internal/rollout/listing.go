@@ -87,7 +87,6 @@ func (s *Service) ReadArchive(ctx context.Context, _ api.Sender, request api.Fil
 
 // listOf returns the list of a push, which is empty if the push has none.
 func (s *Service) listOf(ctx context.Context, push *storedPush, limitedLogin bool) (list.List, error) {
-	const maxList = 2 << 20 // bytes, for about 20,000 entries; a stolen key could otherwise fill the leader's memory
 	if !push.header.Files {
 		return list.List{}, nil
 	}
@@ -98,11 +97,11 @@ func (s *Service) listOf(ctx context.Context, push *storedPush, limitedLogin boo
 		return list.List{}, err
 	}
 	defer unlock()
-	encoded, err := signed.ReadFileList(interruptible{ctx, push.archive}, maxList)
+	encoded, err := signed.ReadFileList(interruptible{ctx, push.archive}, list.MaxUntrusted)
 	if err != nil {
 		return list.List{}, err
 	}
-	return list.Decode(encoded)
+	return list.DecodeUntrusted(encoded)
 }
 
 // pageOf returns as many items as fit into one answer, after the first skip.

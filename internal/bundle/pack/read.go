@@ -26,6 +26,7 @@ type loadedFolder struct {
 	templates map[string][]byte     // the content of each template, by name
 	untreated map[string]bool       // the files that look like templates, but are none
 	large     map[string]list.Large // by name
+	variables map[string]bool       // the PACE_VALUE_ variables that the files name, in lowercase
 }
 
 // afterPiece is called with the size of each piece of a large file. An error ends the reading.
@@ -37,6 +38,7 @@ func load(ctx context.Context, checked *checkedFolder, progress func(left int64)
 		checkedFolder: checked, review: review{startable: map[string]bool{}},
 		archive: newArchiveWriter(), places: map[signed.Piece]place{}, typos: checked.written.Typos(),
 		templates: map[string][]byte{}, untreated: map[string]bool{}, large: map[string]list.Large{},
+		variables: map[string]bool{},
 	}
 	left := f.largeSize()
 	report := func(size int64) error {
@@ -128,6 +130,10 @@ func (f *loadedFolder) inspect(entry *tar.Header, content []byte) error {
 	// Make every program executable. Windows has no mode that could say so, and all systems must pack the same bytes.
 	if isProgram(content) {
 		entry.Mode = 0o755
+	}
+
+	if f.hasList() && entry.Name != OptionsFile {
+		f.recordVariables(content)
 	}
 
 	// Run both checks even if the first fails, because each records what it finds.

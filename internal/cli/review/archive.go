@@ -59,11 +59,11 @@ func FetchPacked(s *session.Session, number int, header signed.Header) (*pack.Pa
 
 // readList reads only the start of an archive, where the list is.
 func readList(archive io.Reader) (list.List, error) {
-	encoded, err := signed.ReadFileList(io.LimitReader(archive, maxFetched), maxFetched)
+	encoded, err := signed.ReadFileList(io.LimitReader(archive, maxFetched), list.MaxUntrusted)
 	if err != nil || encoded == nil {
 		return list.List{}, err
 	}
-	return list.Decode(encoded)
+	return list.DecodeUntrusted(encoded)
 }
 
 // remoteArchive reads the archive of a push, with one request for each part.
