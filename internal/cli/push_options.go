@@ -50,10 +50,10 @@ func readOptionsFile(folder string) ([]byte, error) {
 // Pass only the flags of push itself. If flags had the global flags, such as --via, the file could set those too.
 func loadOptionsFile(out *ui.Console, folder string, flags *pflag.FlagSet) error {
 	file := optionsFileIn(folder)
+	for _, name := range pack.MisnamedOptions(folder) {
+		out.Note("%s is not read; the list of files and the options must be in %s", name, pack.OptionsFile)
+	}
 	if !isPresent(file) {
-		if isPresent(strings.TrimSuffix(file, pack.OptionsFile) + "pace.yml") {
-			out.Note("pace.yml is not read; for options, name it %s", pack.OptionsFile)
-		}
 		return nil
 	}
 	data, err := readOptionsFile(folder)

@@ -91,6 +91,12 @@ func (f *checkedFolder) checkApply() {
 	if slices.Contains(f.ignored, "apply") {
 		reason = "this script is needed, but it is ignored"
 	}
+	for _, entry := range f.entries {
+		if strings.HasPrefix(strings.ToLower(entry.Name), signed.ApplyScript) && f.looksLikeScript(entry.Name) &&
+			entry.Typeflag != tar.TypeDir {
+			reason += "; rename " + entry.Name
+		}
+	}
 	f.refuse("apply", errors.New(reason))
 }
 
