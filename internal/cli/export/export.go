@@ -21,6 +21,7 @@ import (
 	"pace-node/internal/cli/sshconfig"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/util/lazy"
 	"pace-node/internal/util/slicesx"
 )
@@ -46,7 +47,7 @@ const idPrefix = "id-"
 var (
 	plainWord     = regexp.MustCompile(`^\w[\w.-]*$`)
 	notIdentifier = regexp.MustCompile(`\W`)
-	notLabelValue = lazy.Regexp(`[^\pL\pN_.,:@+/ -]`) // replaced by _ in a label value for Prometheus
+	notLabelValue = lazy.Regexp(`[^\pL\pM\pN_.,:@+/ -]`) // replaced by _ in a label value for Prometheus
 
 	// reservedNames mean something else to Ansible than a host or a group of ours.
 	reservedNames = []string{"all", "ungrouped", "localhost", "127.0.0.1", "plugin", "_meta"}
@@ -59,6 +60,7 @@ type listedMachine struct {
 	address string // an IP address or a plain host name
 	metrics string // the address and port of its metrics
 	labels  map[string]string
+	groups  []string // for Ansible
 }
 
 // Print prints machines in one of formats. words select the machines, such as birch or env=prod.
@@ -90,9 +92,14 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 		s.UI.Note("there is no contact with the leader, so this list may be out of date")
 	}
 
+	var groups ansibleGroups
 	var taken map[string]bool // the names that no machine may be listed under
 	if forAnsible {
-		taken = ansibleNames(all)
+		groups = groupsOf(all)
+		taken = groups.takenNames()
+		for _, note := range groups.notes(members) {
+			s.UI.Note("%s", note)
+		}
 	}
 	addressOf := func(m session.Member) string { return m.ConnectsFrom }
 	switch format {
@@ -120,7 +127,7 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 			address = sshName + sshconfig.Suffix
 		}
 		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
-			metrics: net.JoinHostPort(address, metricsPort), labels: m.Labels})
+			metrics: net.JoinHostPort(address, metricsPort), labels: m.Labels, groups: groups.of(m.Labels)})
 	}
 	if len(machines) == 0 && forAnsible { // Ansible would skip every play, and succeed.
 		return ui.Refusal(api.CodeUnknownMachine, "To reach machines through a voter, use --format="+ansibleOverVoters,
@@ -204,37 +211,6 @@ func isPlainAddress(address string) bool {
 	return plainWord.MatchString(address)
 }
 
-// ansibleGroups returns the group KEY_VALUE for each label, and for a role also VALUE.
-// docs/examples/ansible makes the same groups on each machine.
-func ansibleGroups(labels map[string]string) (groups []string) {
-	for key, value := range labels {
-		if value != "" {
-			groups = append(groups, notIdentifier.ReplaceAllString(key+"_"+value, "_"))
-		}
-		if key == "role" && plainWord.MatchString(value) {
-			groups = append(groups, value)
-		}
-	}
-	return slicesx.Filter(groups, func(group string) bool {
-		return !slices.Contains(reservedNames, group) && !strings.HasPrefix(group, idPrefix)
-	})
-}
-
-// ansibleNames returns the names that no host may have, in lower case: the reserved names, and those of all groups.
-// Otherwise a machine could name itself "db", and get the plays for the group db.
-func ansibleNames(wholeFleet []session.Member) map[string]bool {
-	names := map[string]bool{}
-	for _, name := range reservedNames {
-		names[name] = true
-	}
-	for _, m := range wholeFleet {
-		for _, group := range ansibleGroups(m.Labels) {
-			names[strings.ToLower(group)] = true
-		}
-	}
-	return names
-}
-
 // ansibleInventory returns the format of Ansible's "yaml" inventory plugin, which also reads JSON.
 func ansibleInventory(machines []listedMachine) any {
 	type variables map[string]string
@@ -252,7 +228,7 @@ func ansibleInventory(machines []listedMachine) any {
 		}
 		groups["all"].Hosts[m.name] = host
 
-		for _, name := range ansibleGroups(m.labels) {
+		for _, name := range m.groups {
 			if _, exists := groups[name]; !exists {
 				groups[name] = group{Hosts: map[string]variables{}}
 			}
@@ -275,7 +251,7 @@ func prometheusTargets(machines []listedMachine) any {
 
 		// Two keys, such as a.b and a-b, may get the same name. Sort the keys, so that the same one always wins.
 		for _, key := range slices.Sorted(maps.Keys(m.labels)) {
-			value := notLabelValue().ReplaceAllString(m.labels[key], "_")
+			value := notLabelValue().ReplaceAllString(selector.TidyText(m.labels[key]), "_")
 			labels["label_"+notIdentifier.ReplaceAllString(key, "_")] = value
 		}
 		return targetGroup{Targets: []string{m.metrics}, Labels: labels}

@@ -16,7 +16,7 @@ var (
 	// unsafeInName and unsafeInValue match the characters that variable replaces with "_". A value may have letters,
 	// digits and a few marks. It must not start like an option ("-"), a path (".", "~") or an argument file ("@").
 	unsafeInName  = lazy.Regexp(`[^A-Za-z0-9_]`)
-	unsafeInValue = lazy.Regexp(`^[-.~@+]|[^\pL\pN_.,:@+~-]`)
+	unsafeInValue = lazy.Regexp(`^[-.~@+]|[^\pL\pM\pN_.,:@+~-]`)
 
 	// validVersion matches a package version such as 1.4.0 or 2:1.4.0~rc1.
 	validVersion = lazy.Regexp(`^(\d:)?[0-9A-Za-z]([\w.+~-]{0,62}[0-9A-Za-z])?$`)
