@@ -25,8 +25,8 @@ const (
 	MaxNames = 200
 	// AllFacts stands for every fact in MachineQuery.Facts.
 	AllFacts = "*"
-
-	maxListedLabels = 200
+	// MaxListedLabels limits Listing.Labels.
+	MaxListedLabels = 200
 )
 
 // MachineQuery selects machines. A machine is selected if Names, Key or Self refers to it, or if it passes the Filters.
@@ -110,7 +110,9 @@ func (q *MachineQuery) selects(m *MemberStatus, leader *Machine) bool {
 	if m.Drift != "" {
 		states = append(states, selector.DriftedWord)
 	}
-	return selector.Matches(q.Filters, selector.Machine{ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states})
+	return selector.Matches(q.Filters, selector.Machine{
+		ID: m.ID, Labels: m.Labels, Facts: m.Facts, States: states, AnySpelling: true,
+	})
 }
 
 // mentions reports whether each word of a search occurs in what a list shows of m, or starts its id.
@@ -160,7 +162,7 @@ func (l *Listing) Fill(q MachineQuery, candidates iter.Seq[*MemberStatus]) {
 		l.Summary = new(Summarize(found)) // Summarize also sorts found by name.
 		found = found[:min(len(found), q.First, PartSize)]
 		sortedLabels := slices.SortedFunc(maps.Keys(labels), display.CompareNames)
-		l.Labels = sortedLabels[:min(len(labels), maxListedLabels)]
+		l.Labels = sortedLabels[:min(len(labels), MaxListedLabels)]
 	}
 
 	l.Members = make([]MemberStatus, len(found))

@@ -54,8 +54,12 @@ func resolveCanary(s *session.Session, policy fleet.Policy) (fleet.Policy, error
 	}
 
 	isOneLabel := selector.KindOf(policy.Canary) == selector.Label && len(selector.Split(policy.Canary)) == 1
-	if err != nil || isOneLabel {
-		return policy, err // The leader stores a label as it is.
+	if err != nil {
+		return policy, err
+	}
+	if isOneLabel {
+		policy.Canary = selector.Tidy(policy.Canary) // The leader stores a label as it is.
+		return policy, s.CheckSpelling([]string{policy.Canary})
 	}
 
 	firstOnline := slices.IndexFunc(members, func(m member) bool { return m.Status == api.Online })

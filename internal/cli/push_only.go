@@ -57,6 +57,7 @@ func resolveOnly(s *session.Session, words []string) (only fleet.Selector, err e
 	// Fail if the labels match no machine at all. If only some of the labels match none, print a note about them.
 	if _, err = s.CountSelected(slicesx.Filter(only, selector.IsFilter)); err == nil {
 		s.NoteUnmatched(only, nil)
+		err = s.CheckSpelling(only)
 	}
 	return slices.Compact(only), err
 }

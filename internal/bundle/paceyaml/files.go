@@ -106,10 +106,12 @@ func readWords(node *yaml.Node) (words []string, err error) {
 		if strings.Contains(item.Value, "{{") {
 			return nil, errNoTemplate
 		}
-		if node.Kind == yaml.SequenceNode && strings.Contains(item.Value, "=") {
-			words = append(words, selector.Split(item.Value)...)
-		} else {
-			words = append(words, strings.Fields(item.Value)...)
+		for _, word := range selector.Split(item.Value) {
+			if node.Kind == yaml.SequenceNode && strings.Contains(item.Value, "=") {
+				words = append(words, word)
+			} else {
+				words = append(words, strings.Fields(word)...)
+			}
 		}
 	}
 

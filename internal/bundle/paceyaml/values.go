@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/selector"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/util/lazy"
 )
@@ -45,6 +46,11 @@ func encodeValues(values any) (json.RawMessage, error) {
 	}
 	return encoded, err
 }
+
+// switchWord is true or false, as it was written. A label keeps that spelling, such as True.
+type switchWord string
+
+func (w switchWord) MarshalJSON() ([]byte, error) { return []byte(strings.ToLower(string(w))), nil }
 
 // falseWord is "no" or "off" without quotes. Ansible reads that as false, but here it would be a text, which a template
 // takes for true. It is fine as a label, but cannot be encoded as a value.
@@ -81,7 +87,7 @@ func plainValue(node *yaml.Node) (_ any, err error) {
 
 	switch isNumber := node.Tag == "!!int" || node.Tag == "!!float"; {
 	case node.Tag == "!!bool":
-		return strings.EqualFold(node.Value, "true"), nil
+		return switchWord(node.Value), nil
 	case isNumber && decimalNumber().MatchString(node.Value):
 		return json.Number(node.Value), nil
 	case node.Style == 0 && (strings.EqualFold(node.Value, "no") || strings.EqualFold(node.Value, "off")):
@@ -203,15 +209,24 @@ func labelsOf(value any) (map[string]string, error) {
 
 	labels := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		text := ""
 		switch value := fields[key].(type) {
-		case string, json.Number, bool:
-			labels[key] = fmt.Sprint(value)
+		case string, json.Number:
+			text = fmt.Sprint(value)
+		case switchWord:
+			text = string(value)
 		case falseWord:
-			labels[key] = value.text
+			text = value.text
 		}
-		if labels[key] == "" {
+
+		key, text = selector.TidyText(key), selector.TidyText(text)
+		if text == "" {
 			return nil, fmt.Errorf("%s needs one value; for several roles, write: {web: yes, db: yes}", quote(key))
 		}
+		if labels[key] != "" {
+			return nil, fmt.Errorf("%s is given twice", quote(key))
+		}
+		labels[key] = text
 	}
 	if reason, hint := fleet.WhyInvalidLabels(labels); reason != "" {
 		return nil, fmt.Errorf("%s. %s", reason, hint)

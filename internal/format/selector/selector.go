@@ -48,6 +48,14 @@ type Machine struct {
 	Labels map[string]string
 	Facts  map[string]string // what the machine claims
 	States []string          // as pacectl shows them, such as "online", "voter" and "up to date"
+
+	// AnySpelling compares values as TidyText, because a stored value may be untidy. It is only for queries.
+	// A signed selector is compared exactly, so that all voters and machines agree on whom it selects.
+	AnySpelling bool
+}
+
+func (m Machine) equal(value, want string) bool {
+	return value == want || m.AnySpelling && TidyText(value) == TidyText(want)
 }
 
 // DriftedWord selects the machines on which somebody has changed a file of their bundle.
@@ -159,14 +167,14 @@ func (m Machine) passes(word string, kind Kind) bool {
 	case Label:
 		key, want, _ := strings.Cut(word, "=")
 		value, present := m.Labels[key]
-		return present && value == want
+		return present && m.equal(value, want)
 	case Fact:
 		name, want, _ := strings.Cut(strings.TrimPrefix(word, FactPrefix), "=")
 		value, present := m.Facts[name]
 		if !present {
 			return want == NoValue
 		}
-		return want == value || want == AnyValue
+		return m.equal(value, want) || want == AnyValue
 	case State:
 		return slices.Contains(m.States, stateName(word))
 	default:

@@ -107,6 +107,7 @@ func ParseFacts(output string) Facts {
 func (f Facts) addLine(line string) (problem string) {
 	const notUTF8 = "is not in UTF-8"
 	name, value, assigns := strings.Cut(line, "=")
+	name = strings.TrimSpace(name)
 	switch {
 	case line == "":
 		return ""
