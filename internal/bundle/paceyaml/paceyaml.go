@@ -45,12 +45,8 @@ type List struct {
 
 // ReadList reads the keys files, values and machines.
 func ReadList(data []byte) (l List, err error) {
-	pairs, err := config.ReadMapping(data, MaxSize)
+	pairs, err := readPairs(data)
 	if err != nil {
-		return List{}, err
-	}
-	room := maxExpanded
-	if err := checkNodes(pairs, &room, maxDepth); err != nil {
 		return List{}, err
 	}
 
@@ -78,6 +74,16 @@ func ReadList(data []byte) (l List, err error) {
 		l.Keys = append(l.Keys, key.Value)
 	}
 	return l, nil
+}
+
+// readPairs returns the keys and values at the top of the file, alternating.
+func readPairs(data []byte) ([]*yaml.Node, error) {
+	pairs, err := config.ReadMapping(data, MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	room := maxExpanded
+	return pairs, checkNodes(pairs, &room, maxDepth)
 }
 
 // These limit the file, with each alias replaced by what it stands for. Aliases could otherwise multiply without end.
@@ -160,7 +166,7 @@ type Option struct {
 
 // ReadOptions reads all keys that ReadList skips. known has the names of the flags.
 func ReadOptions(data []byte, known []string) (options []Option, err error) {
-	pairs, err := config.ReadMapping(data, MaxSize)
+	pairs, err := readPairs(data)
 	if err != nil {
 		return nil, err
 	}

@@ -41,3 +41,15 @@ func TestEveryConfigurationStateSelects(t *testing.T) {
 		}
 	}
 }
+
+func TestSplitDropsWhatNobodyCanSee(t *testing.T) {
+	for typed, want := range map[string]string{
+		"role=db ": "role=db", " role= db\r": "role=db", "role = db env\u00a0= prod": "role=db|env=prod",
+		"site=New York ": "site=New York", "site=Malmo\u0308": "site=Malmö", "birch\t": "birch",
+		"role= env=prod": "role=|env=prod", "dn=dc=example": "dn=dc=example", "note=a = b": "note=a = b",
+	} {
+		if got := strings.Join(selector.Split(typed), "|"); got != want {
+			t.Errorf("%q: got %q", typed, got)
+		}
+	}
+}

@@ -20,7 +20,7 @@ import (
 
 // maxSeparators limits the characters that can start a key or a list item. The parser has no limit of its own, and
 // needs about 200 bytes for each key and value.
-const maxSeparators = 1 << 20
+const maxSeparators = 600_000
 
 // ReadMapping returns a YAML document's keys and values, alternating. The file may have most bytes, in whole MiB.
 // It refuses a file in which YAML would drop or change a part of what was typed.
@@ -79,7 +79,8 @@ func checkCharacters(text []byte) error {
 	}
 
 	if separators > maxSeparators {
-		return errors.New("the file has more than a million keys and list items; move large data into files")
+		return fmt.Errorf("the file has more than %d keys, commas and list items; move large data into files",
+			maxSeparators)
 	}
 	return nil
 }
@@ -166,6 +167,8 @@ func explainSyntax(err error, decoder *yaml.Decoder, text []byte) error {
 
 	advice := "check the indentation and the quotes"
 	switch {
+	case has("max depth"):
+		advice = "nest less deeply"
 	case has("expected ':'"):
 		line, advice = start, `write "key: value", with a space after the colon`
 	case has("end of stream"), has("document indicator"):
