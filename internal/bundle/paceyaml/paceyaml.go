@@ -82,12 +82,14 @@ func readPairs(data []byte) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	room := maxExpanded
+	room := min(baseExpanded+maxGrowth*len(data), maxExpanded)
 	return pairs, checkNodes(pairs, &room, maxDepth)
 }
 
 // These limit the file, with each alias replaced by what it stands for. Aliases could otherwise multiply without end.
 const (
+	baseExpanded = 8 << 20  // bytes, for any file
+	maxGrowth    = 32       // further bytes for each byte of the file
 	maxExpanded  = 32 << 20 // bytes
 	bytesPerNode = 20       // counted for each key and value, beside its text
 	maxDepth     = 100
@@ -127,8 +129,7 @@ func checkNodes(nodes []*yaml.Node, room *int, depthLeft int) error {
 	return nil
 }
 
-var errTooLarge = fmt.Errorf("with its aliases, the file has more than %d MiB or %d levels; "+
-	"share data with the key values", maxExpanded>>20, maxDepth)
+var errTooLarge = errors.New("with its aliases, the file is too large or too deep; share data with the key values")
 
 // encodedSize returns about the bytes of a text in the signed list, where JSON writes < as \u003c.
 func encodedSize(text string) int {

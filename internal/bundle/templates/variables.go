@@ -31,13 +31,14 @@ func (r *Renderer) Variables(machineName string) (variables []string, err error)
 	shared := r.sharedVariables()
 	added := shared.replacedBy(own)
 
-	all := slices.DeleteFunc(slices.Collect(maps.Values(shared.passed)), func(v variable) bool {
-		return own[v.value] != nil
-	})
-	all = slices.AppendSeq(all, maps.Values(added.passed))
-	slices.SortFunc(all, func(a, b variable) int { return strings.Compare(a.value, b.value) })
-	for _, v := range all {
-		variables = append(variables, v.name+"="+v.text)
+	for _, value := range slices.Sorted(maps.Keys(merge(r.shared, own))) {
+		passed := shared.passed
+		if own[value] != nil {
+			passed = added.passed
+		}
+		if v := passed[strings.ToLower(variableName(value))]; v != nil && v.value == value {
+			variables = append(variables, v.name+"="+v.text)
+		}
 	}
 
 	isAny := func(string) bool { return true }
@@ -67,8 +68,8 @@ type variable struct {
 
 // variableSet has the variables of the shared values, or those of one machine's own values.
 type variableSet struct {
-	passed  map[string]variable // by their names in lowercase, as Windows compares them
-	leftOut []variable
+	passed  map[string]*variable // by their names in lowercase, as Windows compares them
+	leftOut []*variable
 	size    int // bytes; for a machine, with the shared variables that it keeps
 }
 
@@ -86,7 +87,7 @@ func variableName(value string) string {
 // replacedBy returns the variables of values that add to those of s, or replace them. Its cost does not depend on s.
 func (s variableSet) replacedBy(values mapping) variableSet {
 	const advice = "put it into a mapping, which only templates get"
-	added := variableSet{passed: map[string]variable{}, size: s.size}
+	added := variableSet{passed: map[string]*variable{}, size: s.size}
 	for value := range values {
 		if old, exists := s.passed[strings.ToLower(variableName(value))]; exists && old.value == value {
 			added.size -= len(old.name) + len(old.text)
@@ -98,7 +99,7 @@ func (s variableSet) replacedBy(values mapping) variableSet {
 		if !isPlain {
 			continue
 		}
-		v := variable{value: value, name: variableName(value), text: text}
+		v := &variable{value: value, name: variableName(value), text: text}
 		key, size := strings.ToLower(v.name), len(v.name)+len(text)
 		other, isTaken := added.passed[key]
 		if !isTaken {

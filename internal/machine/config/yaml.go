@@ -49,8 +49,7 @@ func ReadMapping(data []byte, most int) ([]*yaml.Node, error) {
 		case root != nil:
 			return nil, fmt.Errorf(`line %d: a second YAML document starts here; remove the "---"`, doc.Line)
 		case doc.Content[0].Kind != yaml.MappingNode:
-			return nil, fmt.Errorf(`line %d: expected a YAML mapping: "key: value", with a space after the colon`,
-				doc.Content[0].Line)
+			return nil, fmt.Errorf("line %d: expected a YAML mapping: %s", doc.Content[0].Line, keyAndValue)
 		default:
 			root = doc.Content[0]
 		}
@@ -134,12 +133,16 @@ func cutLine(text []byte) (line, rest []byte) {
 }
 
 const (
+	keyAndValue        = `"key: value", with a plain space after the colon`
 	adviseQuotes       = "put the text in single quotes"
 	adviseSingleQuotes = `in double quotes, a backslash starts an escape. Use single quotes, as in 'C:\temp'`
 )
 
 var (
 	parserPrefix = lazy.Regexp(`^yaml: (line \d+: )?`)
+	// noBreakSpace matches a line with such a space in its indentation, or after a colon or a dash.
+	noBreakSpace    = lazy.Regexp(`(^ *|[:-])\x{a0}`)
+	errSpecialSpace = errors.New("it has a special space, as from a web page; replace it with a plain space")
 	// openQuote matches a line whose last value starts with a quote that the line does not close.
 	openQuote = lazy.Regexp(`^[^"'#]*[:,\[-] +("([^"\\]|\\.)*|'([^']|'')*)$`)
 )
@@ -165,12 +168,16 @@ func explainSyntax(err error, decoder *yaml.Decoder, text []byte) error {
 	indent := written[:len(written)-len(bytes.TrimLeft(written, " \t-"))]
 	opened := lineOfOpenQuote(text, line)
 
-	advice := "check the indentation and the quotes"
+	advice := "check the indentation; if a text starts with a bracket or a quote, put all of it in single quotes"
 	switch {
+	case !has("escape") && noBreakSpace().Match(written):
+		advice = errSpecialSpace.Error()
 	case has("max depth"):
 		advice = "nest less deeply"
 	case has("expected ':'"):
-		line, advice = start, `write "key: value", with a space after the colon`
+		line, advice = start, "write "+keyAndValue
+	case has("comment or line break"), has("indentation indicator"):
+		advice = "if a text starts with > or |, " + adviseQuotes
 	case has("end of stream"), has("document indicator"):
 		line, advice = start, adviseClosing(lineAt(start))
 	case has("escape"), has("hexdecimal"):

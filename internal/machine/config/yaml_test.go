@@ -75,6 +75,9 @@ func TestYAMLThatDiffersFromWhatWasTypedIsRefusedWithItsLineAndCause(t *testing.
 		{"a: 'b\nc: d\ne: f", 1, "close"},
 		{"a: \"b\nc: d\ne: \"f\"", 1, "close"},
 		{"a: [b, c\nd: e", 1, "bracket"},
+		{"a: >5", 1, ">"},
+		{"a: >=5", 1, ">"},
+		{"a:\u00a0b\nc: d", 1, "space"},
 		{"a: @b", 1, "@"},
 		{"a: b\n---\nc: d", 2, "document"},
 	} {

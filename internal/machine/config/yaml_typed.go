@@ -87,6 +87,8 @@ func (c *typedChecker) checkOne(node *yaml.Node, key string) error {
 	case node.Kind != yaml.ScalarNode:
 	case node.Style&yaml.DoubleQuotedStyle != 0:
 		return checkEscapes(written)
+	case node.Value == "" && len(written) > 1 && node.Style != 0 && unicode.IsDigit(rune(written[1])):
+		return errors.New("YAML reads > or | with a number as an empty text; " + adviseQuotes)
 	case node.Style != 0:
 	case node.Anchor != "" && !c.aliased[node] && !isMeantAsAnchor(node, key):
 		return errors.New("YAML reads & as an anchor, which nothing uses; remove it, or " + adviseQuotes)
@@ -125,7 +127,7 @@ func checkEscapes(written []byte) error {
 // checkUnquoted checks a text without quotes, which is at the start of written.
 func checkUnquoted(node *yaml.Node, written []byte, key string) error {
 	if strings.HasPrefix(node.Value, "\u00a0") || strings.HasPrefix(node.Value, "\u3000") {
-		return errors.New("it has a special space, as from a web page; replace it with a plain space")
+		return errSpecialSpace
 	}
 
 	rest, isOneLine := bytes.CutPrefix(written, []byte(node.Value))

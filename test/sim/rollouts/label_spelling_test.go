@@ -27,7 +27,8 @@ func TestPushDoesNotSilentlyMissAStoredLabelWithASpace(t *testing.T) {
 		s.Equal(strings.Contains(s.wantExit(s.pacectl("machines", "role=db", "--json"), 0), spaced.ID()), true)
 
 		output := s.wantExit(s.startPush(change{name: "second"}, "--only=role=db", "--yes"), config.ExitUsage)
-		_, advice, _ := strings.Cut(output, "run: pacectl label ")
+		_, advice, _ := strings.Cut(output, "run: pacectl")
+		_, advice, _ = strings.Cut(advice, " label ")
 		s.label(s.key, 0, strings.Fields(advice)[:2]...)
 		s.wantExit(s.startPush(change{name: "second"}, "--only=role=db", "--yes"), 0)
 		s.wantRole(spaced, "db")
