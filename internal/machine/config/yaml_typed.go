@@ -19,10 +19,12 @@ var (
 	// knownTag matches the tags of YAML's own types, which are typed on purpose.
 	knownTag = lazy.Regexp(`^!!(str|int|float|bool|null|seq|map)(\s|$)`)
 
-	// The next two match the text between double quotes.
+	// The next three match the text between double quotes.
 	// windowsPath matches a backslash after a drive, a server, a dot, a variable or a key of the registry.
 	windowsPath = lazy.Regexp(`(^|[\s=;,('>]|\\")([A-Za-z]:|\\\\[\w.$-]+|\.\.?|%\w\w+%|\$env:\w+|HK[A-Z_]+:?)` +
 		`\\([^\Wx]([\w\\.]|$)|x[^01])`)
+	// halfEscaped matches a text that is one path, in which only some backslashes are doubled, as in C:\\shop\temp.
+	halfEscaped = lazy.Regexp(`^[A-Za-z]:(\\\\|/)[^=:]*[^\\=:]\\[tn]\w[^=:]*$`)
 	// oddEscape matches an escape that is rather the start of a word, as in \bin, \root and \033, or a shell's "\ ".
 	oddEscape = lazy.Regexp(`(^|[^\\])(\\\\)*\\([abefrvLNP][A-Za-z]|0\w)|[^\s\\](\\\\)*\\ `)
 
@@ -118,7 +120,8 @@ func checkEscapes(written []byte) error {
 		return nil
 	}
 
-	if text := written[1:min(end, len(written))]; windowsPath().Match(text) || oddEscape().Match(text) {
+	text := written[1:min(end, len(written))]
+	if windowsPath().Match(text) || halfEscaped().Match(text) || oddEscape().Match(text) {
 		return errors.New(adviseSingleQuotes + `. If you mean the escape, write its code, such as \x0a for \n`)
 	}
 	return nil
