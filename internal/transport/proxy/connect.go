@@ -15,13 +15,14 @@ import (
 	"time"
 )
 
-// maxAnswer limits the status line and the headers of a proxy's answer.
+// maxAnswer limits the status lines and the headers of all answers to one request, together.
 const maxAnswer = 16 << 10
 
 var (
 	// ErrHungUp means that the proxy has accepted the connection, and closed it without an answer.
 	ErrHungUp  = errors.New("it closed the connection")
 	errNotHTTP = errors.New("its answer is not HTTP")
+	errTooLong = errors.New("its answer is longer than 16 KiB")
 )
 
 // statusTexts has the usual answers of proxies. It replaces http.StatusText, because importing net/http would double
@@ -113,7 +114,7 @@ func (p Proxy) connect(ctx context.Context, conn net.Conn, target string) *Error
 	// If ctx ends, a deadline in the past interrupts the write and the reads.
 	stopWatching := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	_, _ = io.WriteString(conn, request+"\r\n") // After a failure, the read fails too.
-	head, err := readHead(conn)
+	status, head, err := readAnswer(conn)
 	if !stopWatching() { // ctx has interrupted the read
 		err = ctx.Err()
 	}
@@ -122,12 +123,7 @@ func (p Proxy) connect(ctx context.Context, conn net.Conn, target string) *Error
 	if err != nil {
 		return failure
 	}
-	var minorVersion, status int
-	if _, err := fmt.Sscanf(head, "HTTP/1.%d %3d", &minorVersion, &status); err != nil {
-		failure.Err = errNotHTTP
-		return failure
-	}
-	if status >= 200 && status <= 299 {
+	if status >= 200 && status <= 299 { // Such an answer has no body, even if its headers announce one.
 		return nil
 	}
 
@@ -155,19 +151,38 @@ func offeredSchemes(head string) (offered []string) {
 	return offered
 }
 
-// readHead reads up to the first empty line. It reads single bytes, because all that follows belongs to the target.
-func readHead(conn net.Conn) (string, error) {
-	var head []byte
-	next := make([]byte, 1)
-	for len(head) < maxAnswer {
-		if _, err := io.ReadFull(conn, next); err != nil {
-			return "", ErrHungUp
+// readAnswer returns the status and the head of the final answer. Any number of interim answers may come first, with a
+// status of 1xx (RFC 9110, section 15.2). 101 is final, because another protocol follows it.
+func readAnswer(conn io.Reader) (status int, head string, err error) {
+	limited := &io.LimitedReader{R: conn, N: maxAnswer}
+	for {
+		head, err = readHead(limited)
+		if err != nil && limited.N == 0 {
+			return 0, "", errTooLong
+		}
+		if err != nil {
+			return 0, "", ErrHungUp
 		}
 
-		head = append(head, next[0])
-		if bytes.HasSuffix(head, []byte("\n\r\n")) || bytes.HasSuffix(head, []byte("\n\n")) {
-			return string(head), nil
+		var minorVersion int
+		if _, err := fmt.Sscanf(head, "HTTP/1.%d %3d", &minorVersion, &status); err != nil {
+			return 0, "", errNotHTTP
+		}
+		if status/100 != 1 || status == 101 {
+			return status, head, nil
 		}
 	}
-	return "", errNotHTTP
+}
+
+// readHead reads up to the first empty line. It reads single bytes, because all that follows belongs to the target.
+func readHead(conn io.Reader) (string, error) {
+	var head []byte
+	next := make([]byte, 1)
+	for !bytes.HasSuffix(head, []byte("\n\r\n")) && !bytes.HasSuffix(head, []byte("\n\n")) {
+		if _, err := io.ReadFull(conn, next); err != nil {
+			return "", err
+		}
+		head = append(head, next[0])
+	}
+	return string(head), nil
 }

@@ -99,6 +99,43 @@ func TestDial(t *testing.T) {
 	})
 }
 
+func TestEveryLegalAnswerOpensTheTunnel(t *testing.T) {
+	const interim = "HTTP/1.1 100 Continue\r\n\r\n"
+	const success = "HTTP/1.1 200 OK\r\n\r\n"
+	dial := func(answer string) (net.Conn, error) {
+		return NewClient(Proxy{Endpoint: "proxy:3128"}, answering(answer)).Dial(t.Context(), "alder:443")
+	}
+
+	for _, answer := range []string{
+		interim + success,
+		interim + "HTTP/1.1 102 Processing\n\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + success,
+		"HTTP/1.1 199\r\n\r\nHTTP/1.1 299\r\n\r\n",
+		"HTTP/1.1 204 No Content\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n",
+	} {
+		conn, err := dial(answer + "hello")
+		if err != nil {
+			t.Errorf("%q: %v", answer, err)
+			continue
+		}
+		if first, _ := io.ReadAll(io.LimitReader(conn, 5)); string(first) != "hello" {
+			t.Errorf("%q: the tunnel starts with %q", answer, first)
+		}
+	}
+
+	for answer, status := range map[string]int{
+		interim + "HTTP/1.1 407 Login\r\n\r\n":       407,
+		"HTTP/1.1 101 Switching\r\n\r\n" + success:   101,
+		strings.Repeat(interim, maxAnswer) + success: 0,
+	} {
+		_, err := dial(answer)
+		if refusal, ok := errors.AsType[*Error](err); !ok || refusal.Status != status {
+			t.Errorf("%.60q: got %v", answer, err)
+		}
+	}
+}
+
 // A proxy may pass a voter's public address without a login, and demand one for its private address.
 func TestOnlyARefusedPasswordBlocksOtherTargets(t *testing.T) {
 	for text, blocks := range map[string]bool{"proxy:3128": false, "u@proxy:3128": false, "u:x@proxy:3128": true} {
