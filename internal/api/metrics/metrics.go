@@ -23,8 +23,9 @@ import (
 // Snapshot holds the values of one scrape. It is safe for concurrent use.
 type Snapshot struct{ values sync.Map }
 
-// buckets are the upper bounds of every histogram, in seconds.
-var buckets = []float64{0.005, 0.02, 0.1, 0.5, 2, 10, 60, 300}
+// buckets are the upper bounds of every histogram, in seconds. The last is the longest timeout of a helper.
+// Prometheus guesses a quantile anywhere between two bounds. So they must be close, and an alert's limit must be one.
+var buckets = []float64{0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 3, 5, 7, 10, 20, 30, 60, 120, 300, 600}
 
 // Set sets a gauge.
 func (s *Snapshot) Set(gauge Gauge, value float64) { s.values.Store(series(gauge), value) }
@@ -132,8 +133,7 @@ func (m *Registry) WriteText(w io.Writer) error {
 // withRuntime returns the node's metrics together with those of Go's runtime and of the process.
 func (m *Registry) withRuntime() prometheus.Gatherer {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(m, collectors.NewGoCollector())
-	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(m, collectors.NewGoCollector(), processCollector{})
 	return registry
 }
 
