@@ -4,6 +4,7 @@ package viassh
 // It must not change what runs there.
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"math/rand/v2"
@@ -30,6 +31,10 @@ const (
 
 	// sshExitTimeout is how long to wait for the last messages of ssh. A shared connection may keep the pipe open.
 	sshExitTimeout = time.Second
+
+	// traceGreeting makes ssh report a connection that ends before the host's greeting. Newer versions of ssh leave
+	// that out, and so print the same for a busy sshd as for an account that PAM denies. See withoutTrace.
+	traceGreeting = "-oLogVerbose=*:kex_exchange_identification():*"
 
 	// hostPrompts is the login method with which a host asks its own questions, such as for a one-time code.
 	hostPrompts = "keyboard-interactive"
@@ -98,6 +103,10 @@ func overrides(settings map[string]string) (options []string) {
 		options = append(options, "-oControlMaster=no")
 	}
 
+	if settings["logverbose"] == "none" {
+		options = append(options, traceGreeting)
+	}
+
 	if settings["proxyjump"] != "" || settings["proxycommand"] != "" {
 		// A time limit could end the proxy's password prompt. And a quiet proxy that refuses the login would look busy.
 		return options
@@ -129,6 +138,8 @@ func SSH(ctx context.Context, args ...string) *exec.Cmd {
 const (
 	// maxBusyTries and busyBackoff give a busy sshd about 20 seconds.
 	maxBusyTries = 10
+	// maxLateDrops limits the connections that end after the greeting. Each may be a denied login.
+	maxLateDrops = 2
 	// maxBusyTime ends the retries for a host that only poses as busy, and lets each try hang.
 	maxBusyTime = time.Minute
 	// maxHeld is far more bytes than ssh prints about one dropped connection.
@@ -140,15 +151,23 @@ var busyBackoff = limit.Backoff{First: 250 * time.Millisecond, Max: 4 * time.Sec
 // RetryWhileBusy calls run, and calls it again if the host's sshd has dropped the connection before the login.
 // By default, sshd starts to do that once ten connections have not logged in yet (MaxStartups).
 //
+// A busy sshd hangs up before its greeting. A later drop may also mean that PAM has denied the account after a good
+// key, so it is retried only once.
+//
 // run must give its stderr to ssh, and must wait for ssh before it returns an error.
 // No other failure is retried: a command must not run twice, and wrong passwords could lock the account.
 func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Writer) error) error {
 	began := time.Now()
+	lateDrops := 0
 	for tries := 1; ; tries++ {
 		messages := &loginMessages{to: stderr}
 		err := run(messages)
-		mayRetry := tries < maxBusyTries && time.Since(began) < maxBusyTime
-		if err != nil && messages.wasDropped() && mayRetry {
+		dropped, late := messages.drop()
+		if late {
+			lateDrops++
+		}
+		mayRetry := tries < maxBusyTries && lateDrops < maxLateDrops && time.Since(began) < maxBusyTime
+		if err != nil && dropped && mayRetry {
 			if async.Sleep(ctx, busyBackoff.Jittered(tries, rand.Float64())) {
 				continue
 			}
@@ -160,13 +179,33 @@ func RetryWhileBusy(ctx context.Context, stderr io.Writer, run func(stderr io.Wr
 
 var (
 	// droppedLine is how ssh says that a connection has ended before any command could start.
-	droppedLine = lazy.Regexp(`(?m)^(\w+_exchange_identification: |Connection closed by )`)
+	// Group 1 matches only if that was before the greeting.
+	droppedLine = lazy.Regexp(`(?m)^(?:(\w+_exchange_identification: |banner exchange: .*(?:pipe|peer))|` +
+		`Connection closed by )`)
 	// aroundDrop matches that line, and the lines that may come with it.
 	aroundDrop = lazy.Regexp(`\A((\w+_exchange_identification: |Connection (closed|reset) by |` +
 		`banner exchange: |mux_client_request_session: |Control socket connect).*\n)+\z`)
 	// deniedWithHostPrompts is how ssh reports a failed login to a host that offers hostPrompts.
 	deniedWithHostPrompts = lazy.Regexp(`Permission denied \(.*` + hostPrompts + `.*\n\z`)
+
+	// These match the lines of traceGreeting: one for debugging, the start of one about a drop, and the start of any.
+	tracedDetail = lazy.Regexp(`(?m)^debug\d: ` + traceTag + `.*\n`)
+	tracedDrop   = lazy.Regexp(`(?m)^` + traceTag + `(Connection closed |read: )`)
+	tracedOther  = lazy.Regexp(`(?m)^` + traceTag)
 )
+
+// traceTag matches a text such as "kex.c:kex_exchange_identification():1383 (pid=7): ".
+const traceTag = `.*?:kex_exchange_identification\(\):\d+(?: \(.*?pid=\d+\))?: `
+
+// withoutTrace turns the lines of traceGreeting into what older versions of ssh print without that option.
+func withoutTrace(text []byte) []byte {
+	if !bytes.Contains(text, []byte("kex_exchange_identification()")) { // A command may print much text.
+		return text
+	}
+	text = tracedDetail().ReplaceAll(text, nil)
+	text = tracedDrop().ReplaceAll(text, []byte("kex_exchange_identification: $1"))
+	return tracedOther().ReplaceAll(text, nil)
+}
 
 // loginMessages is the standard error of ssh. It holds back the report of a dropped connection, which a retry may make
 // pointless. Any other text shows that the login has got further, and from then on all text passes at once.
@@ -180,8 +219,8 @@ type loginMessages struct {
 
 func (m *loginMessages) Write(text []byte) (int, error) {
 	m.mu.Lock()
-	m.held = append(m.held, text...)
-	passes := m.released || len(m.held) > maxHeld || !aroundDrop().Match(m.held)
+	m.held = append(m.held, withoutTrace(text)...) // ssh writes each of its lines at once.
+	passes := len(m.held) > 0 && (m.released || len(m.held) > maxHeld || !aroundDrop().Match(m.held))
 	m.mu.Unlock()
 
 	if passes {
@@ -190,10 +229,13 @@ func (m *loginMessages) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-func (m *loginMessages) wasDropped() bool {
+// drop reports whether the connection has ended before any command could start, and whether after the greeting.
+// Only the first report counts. If a jump host denies the login, the real host's greeting is then missing too.
+func (m *loginMessages) drop() (dropped, late bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return droppedLine().Match(m.held)
+	first := droppedLine().FindSubmatch(m.held)
+	return first != nil, first != nil && first[1] == nil
 }
 
 func (m *loginMessages) release() {

@@ -148,3 +148,40 @@ func TestManyLoginsAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// For an account that PAM denies after a good key, ssh prints nearly the same as for a busy sshd.
+// A site may lock the account or ban the address after a few such logins.
+func TestDeniedLoginIsNotRetriedLikeABusyOne(t *testing.T) {
+	t.Parallel()
+	s := newSSHSite(t)
+	s.host.Mount("tmpfs", "/etc/pam.d", "mode=0755")
+	s.host.Run("sh", "-c", "echo account required pam_deny.so >/etc/pam.d/sshd")
+	log := lab.WriteFile(t, s.home+"/denied.log", "")
+	s.host.Background(lab.Command("/usr/sbin/sshd", "-D", "-f", s.home+"/sshd_config", "-E", log,
+		"-oUsePAM=yes", "-oBanner=none", "-oPort=2222"))
+	count := func(text string) int {
+		lines, _ := os.ReadFile(log)
+		return strings.Count(string(lines), text)
+	}
+	lab.Until(t, "sshd listens", func() (bool, any) { return count("listening") > 0, nil })
+	s.configure("/bin/sh", "Host denied\nHostName 127.0.0.1\nPort 2222\nHost behind\nProxyJump denied\nHost *")
+	s.host.Output(lab.Command("ssh", "denied", "true")) // ssh learns the host's key. That note would end the retries.
+	key := "--key=" + s.home + "/key"
+	for _, args := range [][]string{{"trust", "--via=alder", s.home + "/key.pub"}, {"new", s.home + "/site"}} {
+		_, err := s.pacectl(args...)
+		lab.Check(t, err)
+	}
+
+	for _, args := range [][]string{
+		{"machines", "--via=denied"}, {"machines", "--via=behind"}, {"use", "denied"},
+		{"ssh", "--via=denied", "birch", "true"},
+		{"run", key, "--via=denied", "--all", "--", "true"}, {"push", key, "--via=denied", s.home + "/site"},
+		{"init", key, "--yes", "denied"}, {"add", key, "--yes", "--via=alder", "denied"},
+	} {
+		before := count("by PAM")
+		_, err := s.pacectl(args...)
+		if denied := count("by PAM") - before; err == nil || denied < 1 || denied > 2 {
+			t.Errorf("%q: got %d denied logins: %v", args, denied, err)
+		}
+	}
+}
