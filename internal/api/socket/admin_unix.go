@@ -15,6 +15,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"pace-node/internal/system/durable"
 )
 
 const (
@@ -29,21 +31,50 @@ var groups = map[string]string{Packaged: "pace-admin", PackagedOnMac: "pace-admi
 
 // Listen opens the admin socket. Only root, this account and the path's entry in groups may use it.
 // It replaces a dead node's socket. If the path is taken, the error wraps ErrInUse or ErrNotSocket.
+//
+// A full disk is no error, because the fleet may need this node's vote. Each Accept then tries to create the socket.
 func Listen(path string) (net.Listener, error) {
 	l := &unixListener{path: path}
-	if err := l.open(); err != nil {
-		return nil, fmt.Errorf("cannot open the admin socket %s: %w", path, err)
+	if _, err := l.opened(); err != nil && !durable.IsDiskFull(err) {
+		return nil, err
 	}
 	return l, nil
 }
 
 // unixListener is a socket that was moved to path after it was created.
 type unixListener struct {
-	net.Listener
-	path   string
-	file   os.FileInfo // lets Close see whether path is still this socket
-	remove sync.Once
+	path string
+
+	mu     sync.Mutex
+	inner  net.Listener // nil until the socket exists
+	file   os.FileInfo  // lets Close see whether path is still this socket
+	closed bool
 }
+
+// opened returns the socket, and first creates it if needed.
+func (l *unixListener) opened() (net.Listener, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return nil, net.ErrClosed
+	}
+	if l.inner == nil {
+		if err := l.open(); err != nil {
+			return nil, fmt.Errorf("cannot open the admin socket %s: %w", l.path, err)
+		}
+	}
+	return l.inner, nil
+}
+
+func (l *unixListener) Accept() (net.Conn, error) {
+	inner, err := l.opened()
+	if err != nil {
+		return nil, err
+	}
+	return inner.Accept()
+}
+
+func (l *unixListener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "unix"} }
 
 // checkFree returns an error unless path is missing, or is the socket of a dead node.
 func checkFree(path string) error {
@@ -91,7 +122,7 @@ func (l *unixListener) open() error {
 		return err
 	}
 
-	l.Listener = inner
+	l.inner = inner
 	l.file = file
 	return nil
 }
@@ -126,12 +157,18 @@ func setGroup(path, name string) error {
 
 // Close also removes the socket file, unless another node has replaced it.
 func (l *unixListener) Close() error {
-	l.remove.Do(func() {
-		if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
-			os.Remove(l.path)
-		}
-	})
-	return l.Listener.Close()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isOpen := l.inner != nil && !l.closed
+	l.closed = true
+	if !isOpen {
+		return nil
+	}
+
+	if now, err := os.Lstat(l.path); err == nil && os.SameFile(now, l.file) {
+		os.Remove(l.path)
+	}
+	return l.inner.Close()
 }
 
 // Dial connects to the admin socket. Both the file and the listening process must have a trusted owner.

@@ -51,10 +51,7 @@ func load(cfg *Config, f *fsm, scope replayScope) error {
 }
 
 func loadSnapshot(cfg *Config, f *fsm) error {
-	snapshots, err := openSnapshots(cfg)
-	if err != nil {
-		return err
-	}
+	snapshots := openSnapshots(cfg)
 	list, err := snapshots.List()
 	if err != nil || len(list) == 0 {
 		return err
@@ -62,7 +59,7 @@ func loadSnapshot(cfg *Config, f *fsm) error {
 
 	newest := list[0]
 	if err := restoreSnapshot(f, snapshots, newest); err != nil {
-		return damaged(filepath.Join(cfg.Dir, "snapshots", newest.ID), err)
+		return damaged(filepath.Join(cfg.Dir, snapshotsDir, newest.ID), err)
 	}
 	f.index = newest.Index
 	f.latest.Store(&position{index: f.index, view: f.state.View()})

@@ -8,7 +8,10 @@ import (
 )
 
 // DiskSpace is the disk space of a file system, in bytes. It is zero if unknown.
-type DiskSpace struct{ Free, Size uint64 }
+type DiskSpace struct {
+	Free, Size uint64
+	NoInodes   bool // no file can be created, however many bytes are free
+}
 
 // SpaceOf returns the disk space of the file system that holds path, or that would hold it if it existed.
 func SpaceOf(path string) (DiskSpace, error) {
@@ -19,11 +22,21 @@ func SpaceOf(path string) (DiskSpace, error) {
 	return space, err
 }
 
+// String says what is free.
+func (s DiskSpace) String() string {
+	free := fmt.Sprintf("%d MiB of %d MiB are free", s.Free>>20, s.Size>>20)
+	if s.NoInodes {
+		free += ", but no inodes, so no file can be created"
+	}
+	return free
+}
+
 // Low reports whether the free space is below a threshold: 64 MiB or a tenth of the disk, whichever is less.
-func (s DiskSpace) Low() bool { return s.Free < s.threshold() }
+// A disk without free inodes is low too.
+func (s DiskSpace) Low() bool { return s.NoInodes || s.Free < s.threshold() }
 
 // StillLow is Low for a disk that was low before. Its threshold is 50% higher, so that a warning does not flap.
-func (s DiskSpace) StillLow() bool { return s.Free < s.threshold()+s.threshold()/2 }
+func (s DiskSpace) StillLow() bool { return s.NoInodes || s.Free < s.threshold()+s.threshold()/2 }
 
 func (s DiskSpace) threshold() uint64 { return min(64<<20, s.Size/10) }
 

@@ -57,7 +57,10 @@ func diskSpace(path string) (DiskSpace, error) {
 	var stat unix.Statfs_t
 	err := unix.Statfs(path, &stat)
 	unit := blockSize(&stat)
-	return DiskSpace{Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit}, err
+	return DiskSpace{
+		Free: uint64(stat.Bavail) * unit, Size: uint64(stat.Blocks) * unit,
+		NoInodes: stat.Files > 0 && stat.Ffree == 0, // Files is 0 on a file system without a limit, such as Btrfs.
+	}, err
 }
 
 // IsDiskFull reports whether err says that the disk, or the account's quota on it, is full.

@@ -95,6 +95,37 @@ func TestFullDiskOfALeaderOfThree(t *testing.T) {
 	full.Clears("consensus-store-unwritable")
 }
 
+// A full XFS can create no file, and neither can a disk without free inodes.
+func TestStartOnADiskThatCanCreateNoFile(t *testing.T) {
+	t.Parallel()
+	lan := lab.NewLAN(t)
+	onSmallDisk := func(name string) *lab.Node {
+		n := lan.Host().Node(name)
+		n.Host.Mount("tmpfs", n.Host.Dir, "size=32m,nr_inodes=100,mode=0755")
+		n.Dir = n.Host.Dir + "/state"
+		return n
+	}
+	voter := onSmallDisk("alder").Found()
+	learner := onSmallDisk("birch").Join(voter)
+
+	for _, n := range []*lab.Node{voter, learner} {
+		n.Stop()
+		n.Host.Run("sh", "-c", "mkdir "+n.Host.Dir+"/filler && cd "+n.Host.Dir+"/filler && ! touch $(seq 100)")
+		n.Launch()
+		lab.Until(t, n.Name+" runs, and warns", func() (bool, any) {
+			raised, err := n.TryMetric(`pace_condition{id="state-dir-nearly-full",severity="warning"}`)
+			return raised == 1, err
+		})
+	}
+	lan.Host().Node("cedar").Start().Becomes("pending") // The voter takes its join request.
+
+	for _, n := range []*lab.Node{voter, learner} {
+		n.Host.Run("rm", "-r", n.Host.Dir+"/filler")
+		n.Status() // The admin socket appears.
+	}
+	voter.Commit(learner)
+}
+
 func TestStateDirectoryDisappears(t *testing.T) {
 	t.Parallel()
 	n := lab.NewLAN(t).Host().Node("alder").Start()
