@@ -1,15 +1,18 @@
 package linux
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/kardianos/service"
 
 	"pace-node/internal/machine/host"
+	"pace-node/internal/system/durable"
 )
 
 const scriptDescription = "Pace fleet node"
@@ -42,6 +45,46 @@ func control(name, program string, action func(service.Service) error) error {
 	return nil
 }
 
+// pidChecks corrects two lines of the library's script for System V and BusyBox. Other scripts have neither line.
+//
+// That script takes any process with the stored pid for the node. But the pid file outlasts a crash, and another
+// program may get that pid. So compare the command line too, which stays the same when an upgrade replaces the program.
+// It is the end of $cmd, because an administrator may put a program such as nice in front.
+// A new process has that command line only after a moment.
+var pidChecks = [][2]string{
+	{
+		`[ -f "$pid_file" ] && cat /proc/$(get_pid)/stat > /dev/null 2>&1`,
+		`line=$(cat "/proc/$(get_pid 2>/dev/null)/cmdline" 2>/dev/null | tr '\0' ' ')` + "\n" +
+			`    case " $cmd " in *" ${line:-none}") true ;; *) false ;; esac`,
+	},
+	{
+		`echo $! > "$pid_file"` + "\n",
+		`echo $! > "$pid_file"; for i in 1 2 3 4 5; do is_running || [ ! -e /proc/$! ] || sleep 1; done` + "\n",
+	},
+}
+
+// correctScript applies pidChecks to the service's script, if that exists. It keeps the administrator's edits.
+func correctScript(name string) (changed bool, err error) {
+	path, err := filepath.EvalSymlinks(scriptPath(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	info, statErr := os.Stat(path)
+	old, readErr := os.ReadFile(path)
+	if err := cmp.Or(err, statErr, readErr); err != nil {
+		return false, err
+	}
+
+	script := string(old)
+	for _, check := range pidChecks {
+		script = strings.Replace(script, check[0], check[1], 1)
+	}
+	if script == string(old) {
+		return false, nil
+	}
+	return true, durable.WriteFileAtomic(path, []byte(script), info.Mode().Perm(), nil)
+}
+
 func (initScript) Lookup(name string) (exists, ours bool) {
 	path := scriptPath(name)
 	// A script is ours if it has the description that control writes, or if it mentions the program.
@@ -63,7 +106,7 @@ func (initScript) Query(_ context.Context, name string) host.State {
 	}
 }
 
-func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Report) error {
+func (initScript) Prepare(_ context.Context, r host.Registration, report *host.Report) error {
 	if host.ShellQuote(r.Program) != r.Program { // it needs quotes
 		return host.NewError("an init script cannot run a path with spaces or special characters", moveProgram)
 	}
@@ -75,7 +118,12 @@ func (initScript) Prepare(_ context.Context, r host.Registration, _ *host.Report
 	if path := scriptPath(r.Name); host.Exists(path) && !host.FileContains(path, r.Program) {
 		return host.NewError(path+" runs another copy of pace-node", "First run: pace-node --uninstall-service")
 	}
-	return nil
+
+	changed, err := correctScript(r.Name) // An install asks the script next whether the node runs.
+	if changed && err == nil {
+		report.Changef("updated %s", scriptPath(r.Name))
+	}
+	return err
 }
 
 func (initScript) Register(_ context.Context, r host.Registration, report *host.Report) error {
@@ -83,6 +131,9 @@ func (initScript) Register(_ context.Context, r host.Registration, report *host.
 		return nil
 	}
 	if err := control(r.Name, r.Program, service.Service.Install); err != nil {
+		return err
+	}
+	if _, err := correctScript(r.Name); err != nil {
 		return err
 	}
 
@@ -99,6 +150,9 @@ func (s initScript) Restart(ctx context.Context, name string) error {
 }
 
 func (s initScript) Stop(ctx context.Context, name string) error {
+	if _, err := correctScript(name); err != nil { // An uncorrected script could end another program.
+		return err
+	}
 	if !s.Query(ctx, name).Running {
 		return nil
 	}
