@@ -126,6 +126,20 @@ func TestStartOnADiskThatCanCreateNoFile(t *testing.T) {
 	voter.Commit(learner)
 }
 
+// The service has its admin socket elsewhere, so there the voter's store is the first to need the disk.
+func TestVoterLeadsWithAStoreThatCanCreateNoFile(t *testing.T) {
+	t.Parallel()
+	n := lab.NewLAN(t).Host().Node("alder").Start()
+	n.Commit()
+	n.Stop()
+
+	store := n.Dir + "/consensus"
+	n.Host.Run("cp", "-a", store, n.Host.Dir+"/copy")
+	n.Host.Mount("tmpfs", store, "size=32m,nr_inodes=50,mode=0700")
+	n.Host.Run("sh", "-c", "cd "+store+" && cp -a "+n.Host.Dir+"/copy/. . && ! touch $(seq 50)")
+	n.Start().Commit()
+}
+
 func TestStateDirectoryDisappears(t *testing.T) {
 	t.Parallel()
 	n := lab.NewLAN(t).Host().Node("alder").Start()
