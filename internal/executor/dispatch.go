@@ -55,6 +55,7 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		a.largeFiles.DropStaged()
 		err = secrets.DeleteAll(a.home)
 	case MethodWait:
+		answer.BootID = a.Power.BootID()
 		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase, request.Line)
 	default:
 		err = errors.New("unknown request to the bundle service")

@@ -42,6 +42,8 @@ type (
 		Chunk    messages.Chunk `json:"chunk,omitzero"`
 		Deferral string         `json:"deferral,omitempty"`
 
+		BootID string `json:"boot_id,omitempty"` // comes with the Status of MethodWait
+
 		Facts         FactsResult            `json:"facts,omitzero"`
 		AcceptedState messages.AcceptedState `json:"holdings,omitzero"`
 

@@ -3,6 +3,8 @@ package agent
 // This file keeps Service.progress, which is this node's copy of the latest attempt's status, as the leader gets it.
 
 import (
+	"hash/crc32"
+
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/format/messages"
@@ -64,7 +66,8 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 
 		RebootDue:   deferredAfterApply,
 		Interrupted: status.Interrupted,
-		Boot:        s.boot,
+		// The leader notices a reboot by a change of this number. An empty id gives 0.
+		Boot: int64(crc32.ChecksumIEEE([]byte(s.executor.BootID()))),
 
 		UnhealthyLine: status.UnhealthyLine,
 	}
