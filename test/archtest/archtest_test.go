@@ -18,7 +18,7 @@ const internal = "../../internal"
 // The packages of one folder stay together, so that folders cannot import each other either.
 var layers = []string{
 	"util/version", "util/lazy", "util/durations", "util/textfile", "util/limit", "util/async",
-	"util/display", "util/suggest", "util/slicesx", "util/redact",
+	"util/display", "util/suggest", "util/slicesx", "util/spelling", "util/redact",
 	"system/durable", "system/mounts", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"format/clip", "format/messages",
@@ -49,7 +49,7 @@ var layers = []string{
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.
 var pure = []string{
-	"util/textfile",
+	"util/textfile", "util/spelling",
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"util/slicesx", "discovery", "formation", "enrollment",
 	"queue", "planner/downloads", "planner", "cli/hostplan", "bundle/list", "bundle/templates", "files/ledger",
@@ -68,7 +68,7 @@ var (
 var owners = map[string][]string{
 	"github.com/hashicorp/raft":  {"fleet/consensus"},
 	"github.com/prometheus/":     {"api/metrics"},
-	"github.com/spf13/cobra":     {"cli", "cli/session"},
+	"github.com/spf13/cobra":     {"cli"},
 	"go.yaml.in/":                {"machine/config", "bundle/paceyaml"},
 	"google.golang.org/protobuf": {"fleet"},
 	"github.com/restic/chunker":  {"bundle/cut"},

@@ -3,6 +3,7 @@
 package paceyaml
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/machine/config"
+	"pace-node/internal/util/spelling"
 )
 
 // listKeys are the keys that go into the signed list. All other keys are options of push.
@@ -222,29 +224,7 @@ func Explain(file string, err error) string {
 
 // nearest returns the first of the known words that needs the fewest edits, or "" if word is no typo of any.
 func nearest(word string, known []string) string {
-	const maxEdits = 3
-
-	word = strings.ToLower(word[:min(len(word), 80)])
-	best := slices.MinFunc(known, func(a, b string) int { return edits(word, a) - edits(word, b) })
-	if edits(word, best) > maxEdits {
-		return ""
-	}
-	return best
-}
-
-// edits counts the bytes to add and to delete, so that a becomes b.
-func edits(a, b string) int {
-	common := make([]int, len(b)+1) // the longest common subsequence of a so far, and of each start of b
-	for i := range len(a) {
-		before := slices.Clone(common)
-		for j := range len(b) {
-			common[j+1] = max(common[j], before[j+1])
-			if a[i] == b[j] {
-				common[j+1] = before[j] + 1
-			}
-		}
-	}
-	return len(a) + len(b) - 2*common[len(b)]
+	return cmp.Or(spelling.Nearest(word, known)...)
 }
 
 // quote quotes and shortens user input for an error message.

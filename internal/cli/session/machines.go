@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"pace-node/internal/api"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
@@ -15,6 +13,7 @@ import (
 	"pace-node/internal/machine/config"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
+	"pace-node/internal/util/spelling"
 )
 
 // List returns the machines that a query selects, sorted by name.
@@ -158,24 +157,20 @@ func Ambiguous(word string, found []Member) error {
 		Reason: word + " matches " + ui.Count(len(found), "machine"), Remedy: hint}
 }
 
-// similar returns the names closest to a mistyped word. It borrows cobra's suggestions for commands.
+// similar returns the names closest to a mistyped word, or else those that start with it.
 func (s *Session) similar(word string) []string {
 	list, _ := s.List(api.MachineQuery{First: api.PartSize})
 	if len(list.Members) == api.PartSize { // The fleet is large, so assume that the word's first half has no typo.
 		list, _ = s.List(api.MachineQuery{First: api.PartSize, Search: word[:len(word)/2]})
 	}
 
-	// Make each name a subcommand, with a Run function, or cobra would not suggest it. Allow one typo, and then two.
-	names := &cobra.Command{SuggestionsMinimumDistance: 1}
-	for _, m := range list.Members {
-		names.AddCommand(&cobra.Command{Use: ArgOf(m), Run: func(*cobra.Command, []string) {}})
+	names := slicesx.Map(list.Members, ArgOf)
+	if nearest := spelling.Nearest(word, names); len(nearest) > 0 {
+		return nearest
 	}
-
-	if closest := names.SuggestionsFor(word); len(closest) > 0 {
-		return closest
-	}
-	names.SuggestionsMinimumDistance = 2
-	return names.SuggestionsFor(word)
+	return slicesx.Filter(names, func(name string) bool {
+		return strings.HasPrefix(strings.ToLower(name), strings.ToLower(word))
+	})
 }
 
 // ReplaceCommand suggests the command for an old machine. It leaves the new id to the operator, because a machine with
