@@ -25,6 +25,7 @@ import (
 type history struct {
 	home    trust.Home
 	journal journal.Journal
+	reader  *journal.Reader
 	store   *stateStore
 	runs    *run.Service
 	keeper  *aside.Keeper

@@ -44,7 +44,7 @@ func (h history) output(query messages.OutputQuery) (messages.Chunk, error) {
 		phase = s.Status.Phase
 	}
 
-	piece, err := h.journal.LogOf(entry.Attempt).Read(query.From, phase.Running())
+	piece, err := h.reader.Read(h.journal.LogOf(entry.Attempt), query.From, phase.Running())
 	if err != nil {
 		return messages.Chunk{}, err
 	}

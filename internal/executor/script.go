@@ -167,9 +167,9 @@ func (r *scriptRunner) record(b *unpacked, name string) *journal.Recorder {
 
 	log := r.journal.LogOf(s.Status.Attempt)
 	if r.isPending(b, name) { // The script has kept running while this process restarted.
-		return journal.NewRecorder(log.Resume(step), secrets.Held(r.home))
+		return journal.NewRecorder(log.Resume(step), secrets.Masks(r.home))
 	}
-	return journal.NewRecorder(log.Open(step), secrets.Held(r.home))
+	return journal.NewRecorder(log.Open(step), secrets.Masks(r.home))
 }
 
 // isPending reports whether this script of b still runs, or has a result that nobody has collected.

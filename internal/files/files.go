@@ -43,6 +43,8 @@ type Placer struct {
 
 	formerRecords map[string]ledger.Record // of the saved ledger, if that is from another fleet
 	leftOut       map[string]bool          // the paths that Revert could not place; see decideRevert
+
+	commands progress
 }
 
 // Open reads the ledger. lastGood is the number of the machine's last successful attempt, or 0.
@@ -76,6 +78,7 @@ func (m Machine) Open(fleet string, lastGood int64) (*Placer, error) {
 			fmt.Sprintf("to forget which files were placed, move it and the folder %q beside it elsewhere", copiesDir))
 	}
 
+	p.readRan()
 	p.ledger.RecordSuccess(lastGood)
 	return p, nil
 }
@@ -89,6 +92,7 @@ func (p *Placer) save(l ledger.Ledger) error {
 	if err := durable.WriteJSON(filepath.Join(p.Dir, ledgerFile), l, 0o600); err != nil {
 		return fmt.Errorf("cannot save the list of placed files: %w", err)
 	}
+	p.removeRan()
 	return nil
 }
 
@@ -161,18 +165,6 @@ func (p *Placer) EndRevert(target Target) {
 	isLeftOut := func(want ledger.Want) bool { return p.leftOut[want.Path] }
 	p.ledger.EndRevert(slices.DeleteFunc(slices.Clone(target.Wants), isLeftOut))
 	_ = p.save(p.ledger) // An outdated ledger only makes the next attempt look at more paths.
-}
-
-// DueCommands returns the commands that must run now, in order. Call Ran for each that need not run again.
-func (p *Placer) DueCommands(target Target, origin ledger.Origin) []ledger.DueCommand {
-	return p.ledger.DueCommands(target.Wants, origin, func(unit string) bool { return p.hasUnit(unit, nil) })
-}
-
-// Ran records that a command is no longer due. It returns the paths for which an entry's command was due.
-func (p *Placer) Ran(command ledger.DueCommand) (paths []string) {
-	paths = p.ledger.Ran(command)
-	_ = p.save(p.ledger) // At worst, the command runs again.
-	return paths
 }
 
 // hasSystemd reports whether systemd runs on the machine, in the way of sd_booted(3).

@@ -49,3 +49,11 @@ func (o Outcome) Drift() Drift {
 }
 
 func sortedOnce(paths []string) []string { return slices.Compact(slices.Sorted(slices.Values(paths))) }
+
+func setOf(paths []string) map[string]bool {
+	set := make(map[string]bool, len(paths))
+	for _, path := range paths {
+		set[path] = true
+	}
+	return set
+}

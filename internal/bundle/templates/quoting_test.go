@@ -58,7 +58,7 @@ func TestQuotedPasswordIsMasked(t *testing.T) {
 				}
 
 				for line := range strings.Lines(quoted) { // A script may print only one line of the file.
-					masked := redact.MaskFrom([]byte(line), 0, [][]byte{[]byte(password)})
+					masked := redact.MaskFrom([]byte(line), 0, redact.NewMasks([][]byte{[]byte(password)}))
 					if strings.Contains(string(masked), "tortoise") {
 						t.Errorf("%s | %s shows %s", inner, outer, masked)
 					}

@@ -257,15 +257,32 @@ func (r record) entriesWithData(found map[string]entry) (names []string) {
 	}
 
 	// A database may be a few files side by side. SQLite's shop.db-wal is useless without shop.db.
-	changed := slices.Clone(names)
-	for top, e := range found {
-		belongsTo := func(other string) bool {
-			return !found[other].isFolder && (strings.HasPrefix(other, top+"-") || strings.HasPrefix(top, other+"-"))
+	isChanged, isChangedFile, isStem := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, top := range names {
+		isChanged[top] = true
+		if !found[top].isFolder {
+			isChangedFile[top] = true
+			for _, stem := range stemsOf(top) {
+				isStem[stem] = true
+			}
 		}
-		if !e.isFolder && !slices.Contains(changed, top) && slices.ContainsFunc(changed, belongsTo) {
+	}
+	for top, e := range found {
+		hasChangedStem := slices.ContainsFunc(stemsOf(top), func(stem string) bool { return isChangedFile[stem] })
+		if !e.isFolder && !isChanged[top] && (isStem[top] || hasChangedStem) {
 			names = append(names, top)
 		}
 	}
 	slices.Sort(names)
 	return names
+}
+
+// stemsOf returns what comes before each hyphen in a name.
+func stemsOf(name string) (stems []string) {
+	for i, c := range name {
+		if c == '-' {
+			stems = append(stems, name[:i])
+		}
+	}
+	return stems
 }

@@ -73,9 +73,11 @@ func (k *Keeper) Watch(attempt int64, script string, learns bool) (ended func())
 		if len(writes) == 0 {
 			return func() {}
 		}
-		wanted = func(top string) bool {
-			return slices.ContainsFunc(writes, func(name string) bool { return topOf(name) == top })
+		isWritten := map[string]bool{}
+		for _, name := range writes {
+			isWritten[topOf(name)] = true
 		}
+		wanted = func(top string) bool { return isWritten[top] }
 		mayWrite = func(_ string, f file) bool {
 			_, found := slices.BinarySearch(writes, f.name)
 			return found

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"pace-node/internal/format/clip"
@@ -49,22 +51,52 @@ func (l Log) path(s segment) string {
 }
 
 // segments returns the log's segments in order.
-func (l Log) segments() (all []segment) {
-	entries, _ := os.ReadDir(l.dir) // An unreadable log shows as empty.
-	for _, entry := range entries {
-		var s segment
-		if _, err := fmt.Sscanf(entry.Name(), segmentFormat, &s.start.Section, &s.start.Offset, &s.step); err != nil {
-			continue
+func (l Log) segments() []segment { return l.withSizes(l.list()) }
+
+// list returns the segments in any order, and without their sizes. It is many times faster than segments.
+func (l Log) list() (all []segment) {
+	folder, err := os.Open(l.dir)
+	if err != nil { // An unreadable log shows as empty.
+		return nil
+	}
+	defer folder.Close()
+
+	names, _ := folder.Readdirnames(0)
+	all = make([]segment, 0, len(names))
+	for _, name := range names {
+		if s, isSegment := parseSegment(name); isSegment {
+			all = append(all, s)
 		}
+	}
+	return all
+}
+
+// parseSegment reads a name in segmentFormat.
+func parseSegment(name string) (s segment, isSegment bool) {
+	section, rest, _ := strings.Cut(name, "-")
+	offset, step, _ := strings.Cut(rest, "-")
+	s.step = messages.Step(step)
+
+	var sectionErr, offsetErr error
+	s.start.Section, sectionErr = strconv.ParseInt(section, 10, 64)
+	s.start.Offset, offsetErr = strconv.ParseInt(offset, 10, 64)
+	return s, sectionErr == nil && offsetErr == nil && step != ""
+}
+
+// withSizes returns those of the listed segments that still exist, in order and with their sizes.
+func (l Log) withSizes(listed []segment) (all []segment) {
+	for _, s := range listed {
 		// On Windows, a folder's listing may have an old size for an open file.
 		if info, err := os.Stat(l.path(s)); err == nil {
 			s.size = info.Size()
 			all = append(all, s)
 		}
 	}
-	slices.SortFunc(all, func(x, y segment) int { return x.start.Compare(y.start) })
+	slices.SortFunc(all, byStart)
 	return all
 }
+
+func byStart(x, y segment) int { return x.start.Compare(y.start) }
 
 // LastWrite returns when a step of the attempt itself last began or printed. Scripts that repeat later do not count.
 func (l Log) LastWrite() (last time.Time) {
@@ -79,7 +111,7 @@ func (l Log) LastWrite() (last time.Time) {
 
 // section returns the segments of one section.
 func (l Log) section(number int64) []segment {
-	return slices.DeleteFunc(l.segments(), func(s segment) bool { return s.start.Section != number })
+	return l.withSizes(slices.DeleteFunc(l.list(), func(s segment) bool { return s.start.Section != number }))
 }
 
 func (l Log) remove(segments []segment) {
@@ -104,7 +136,7 @@ func (l Log) Open(step messages.Step) *SectionWriter {
 	last := l.lastSegment()
 	w := &SectionWriter{log: l, current: segment{start: messages.Position{Section: last.start.Section + 1}, step: step}}
 	if keepsOnlyLatest(step) {
-		l.remove(slices.DeleteFunc(l.segments(), func(s segment) bool { return s.step != step }))
+		l.remove(slices.DeleteFunc(l.list(), func(s segment) bool { return s.step != step }))
 	}
 	w.openFile()
 	return w
@@ -124,11 +156,15 @@ func (l Log) Resume(step messages.Step) *SectionWriter {
 
 // lastSegment returns the zero value for an empty log.
 func (l Log) lastSegment() segment {
-	all := l.segments()
+	all := l.list()
 	if len(all) == 0 {
 		return segment{}
 	}
-	return all[len(all)-1]
+	last := slices.MaxFunc(all, byStart)
+	if info, err := os.Stat(l.path(last)); err == nil {
+		last.size = info.Size()
+	}
+	return last
 }
 
 // keepsOnlyLatest reports whether a new section of this step replaces the earlier one.

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"sort"
+	"sync"
 	"unicode/utf8"
 
 	"pace-node/internal/format/clip"
@@ -26,23 +28,61 @@ type Piece struct {
 	End  messages.Position // where the log ends for now
 }
 
+// Reader reads logs piece by piece. It remembers the segments of one log, because a log may have thousands of
+// sections, and each is a piece. The zero value is ready for use.
+type Reader struct {
+	mu       sync.Mutex
+	listed   listing
+	segments []segment
+}
+
+// listing says when the segments of a log were listed.
+type listing struct {
+	log       Log
+	changedAt int64 // of its folder
+	isRunning bool
+}
+
 // Read returns the piece that follows a position. isRunning means that the log may still grow.
-func (l Log) Read(from messages.Position, isRunning bool) (Piece, error) {
+func (r *Reader) Read(l Log, from messages.Position, isRunning bool) (Piece, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
 	// If a script prints fast, a segment may be deleted between listing and reading it. So try again.
 	const tries = 10
 	for try := 1; ; try++ {
-		piece, err := l.readOnce(from, isRunning)
+		r.update(l, from, isRunning)
+		piece, err := l.readOnce(r.segments, from, isRunning)
 		if !errors.Is(err, fs.ErrNotExist) || try == tries {
 			return piece, err
 		}
+		r.segments = nil
 	}
 }
 
-func (l Log) readOnce(from messages.Position, isRunning bool) (Piece, error) {
+// update lists the segments again, unless the piece after from lies between the first and the last known section.
+// The folder's time alone would not do, because it is coarse, and stays the same while a segment grows.
+func (r *Reader) update(l Log, from messages.Position, isRunning bool) {
+	now := listing{log: l, isRunning: isRunning}
+	if folder, err := os.Stat(l.dir); err == nil {
+		now.changedAt = folder.ModTime().UnixNano()
+	}
+
+	last := len(r.segments) - 1
+	if now == r.listed && last >= 0 && from.Section > 0 && from.Section+1 < r.segments[last].start.Section {
+		if grown := l.withSizes(r.segments[last:]); len(grown) == 1 {
+			r.segments[last] = grown[0]
+			return
+		}
+	}
+	r.listed = now
+	r.segments = l.segments()
+}
+
+func (l Log) readOnce(all []segment, from messages.Position, isRunning bool) (Piece, error) {
 	piece := Piece{Next: from, End: from}
-	all := l.segments()
-	found := slices.IndexFunc(all, func(seg segment) bool { return seg.end().Compare(from) > 0 })
-	if found < 0 {
+	found := sort.Search(len(all), func(i int) bool { return all[i].end().Compare(from) > 0 })
+	if found == len(all) {
 		return piece, nil
 	}
 

@@ -17,8 +17,8 @@ type Recorder struct {
 	end     endWriter
 }
 
-// NewRecorder returns a Recorder that hides these values of secrets.
-func NewRecorder(section *SectionWriter, secrets [][]byte) *Recorder {
+// NewRecorder returns a Recorder that hides these secrets.
+func NewRecorder(section *SectionWriter, secrets redact.Masks) *Recorder {
 	r := &Recorder{Section: section}
 	r.masker = redact.NewMasker(io.MultiWriter(section, &r.end), secrets)
 	r.To = r.masker

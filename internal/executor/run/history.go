@@ -27,7 +27,7 @@ const resultFormat durable.Format = 1
 // describeCommand returns the entry of a run that starts now.
 // The entry shows the command line, with private keys and the values of this machine's secrets masked.
 func (s *Service) describeCommand(number int64, c signed.Command, signer string) journal.StoredEntry {
-	held := secrets.Held(s.home)
+	held := secrets.Masks(s.home)
 	words := make([]string, len(c.Argv))
 	for i, word := range c.Argv {
 		withoutPrivateKeys := redact.Keys(word)

@@ -39,7 +39,7 @@ type stdoutWriter struct {
 	output prefixFile // gets the masked bytes
 }
 
-func (s *Service) createStdout(id string, secrets [][]byte) *stdoutWriter {
+func (s *Service) createStdout(id string, secrets redact.Masks) *stdoutWriter {
 	file, err := os.OpenFile(s.stdoutPath(id), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	w := &stdoutWriter{output: prefixFile{file: file, failed: err != nil}}
 	w.Masker = redact.NewMasker(&w.output, secrets)

@@ -4,6 +4,7 @@ package redact
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"io"
 	"net/url"
@@ -26,12 +27,93 @@ const (
 	MaxGrowth = 6
 )
 
+// Masks has the texts to mask for some secrets. Making it costs far more than masking a short text, so make it once
+// for many texts. It never changes, and the zero value masks nothing.
+type Masks struct {
+	texts  [][]byte                  // sorted
+	starts *[1 << startBits / 8]byte // has the bit startOf(text) for each text, which rules out most places in a stream
+}
+
+const startBits = 18
+
+// startOf hashes the first minMasked bytes of a text.
+func startOf(text []byte) uint64 {
+	const oddFactor = 0x9e3779b97f4a7c15
+	return binary.LittleEndian.Uint64(text) * oddFactor >> (64 - startBits)
+}
+
+// NewMasks returns the masks for the values of secrets. A value may be there several times.
+func NewMasks(values [][]byte) (m Masks) {
+	isDone := map[string]bool{}
+	for _, value := range values {
+		if isDone[string(value)] {
+			continue
+		}
+		isDone[string(value)] = true
+		for _, text := range printedForms(string(value)) {
+			m.texts = append(m.texts, []byte(text))
+		}
+	}
+	if len(m.texts) == 0 {
+		return m
+	}
+
+	slices.SortFunc(m.texts, bytes.Compare)
+	m.texts = slices.CompactFunc(m.texts, bytes.Equal)
+	m.starts = new([1 << startBits / 8]byte)
+	for _, text := range m.texts {
+		start := startOf(text)
+		m.starts[start/8] |= 1 << (start % 8)
+	}
+	return m
+}
+
+// plainStart returns a number of bytes at the start of data in which no text can begin.
+func (m Masks) plainStart(data []byte) (size int) {
+	for ; size+minMasked <= len(data); size++ {
+		if start := startOf(data[size:]); m.starts[start/8]&(1<<(start%8)) != 0 {
+			break
+		}
+	}
+	return size
+}
+
+// longestAt returns the length of the longest text with which data starts, or 0.
+func (m Masks) longestAt(data []byte) int {
+	for len(data) >= minMasked {
+		at, isText := slices.BinarySearchFunc(m.texts, data, bytes.Compare)
+		if isText {
+			return len(data)
+		}
+		if at == 0 {
+			break
+		}
+
+		// A text with which data starts sorts before data. So the last text before data starts with it too.
+		before, shared := m.texts[at-1], 0
+		for shared < len(before) && before[shared] == data[shared] {
+			shared++
+		}
+		data = data[:shared]
+	}
+	return 0
+}
+
+// mayContinue reports whether the next write could complete a text that begins with rest.
+func (m Masks) mayContinue(rest []byte) bool {
+	next, isText := slices.BinarySearchFunc(m.texts, rest, bytes.Compare)
+	if isText {
+		next++
+	}
+	return next < len(m.texts) && bytes.HasPrefix(m.texts[next], rest)
+}
+
 // Masker replaces secret values in a stream. The result does not depend on how the stream is split into writes.
 // It ignores the errors of To, because a program must not fail for a log.
 type Masker struct {
 	To io.Writer
 
-	texts map[string][][]byte // the secret texts to mask, grouped by their first minMasked bytes
+	masks Masks
 
 	held    []byte // not written yet, because it may be the start of a secret text
 	covered int    // how many more bytes to mask, because they are the rest of a secret text that was found
@@ -40,15 +122,7 @@ type Masker struct {
 }
 
 // NewMasker returns a Masker that replaces the secret values with maskText, and writes the result to the stream to.
-func NewMasker(to io.Writer, values [][]byte) *Masker {
-	m := &Masker{To: to, texts: map[string][][]byte{}}
-	for _, value := range values {
-		for _, text := range printedForms(string(value)) {
-			m.texts[text[:minMasked]] = append(m.texts[text[:minMasked]], []byte(text))
-		}
-	}
-	return m
-}
+func NewMasker(to io.Writer, masks Masks) *Masker { return &Masker{To: to, masks: masks} }
 
 // TooShort reports whether a script can print all of value without being masked. Scripts may read it line by line, and
 // usually drop the white space around it, as $(cat FILE) does with a newline.
@@ -129,10 +203,10 @@ func escapeForJSON(value string) string {
 
 // Write implements io.Writer.
 func (m *Masker) Write(p []byte) (int, error) {
-	if len(m.texts) == 0 { // Most machines have no secrets, and looking at each byte is slow.
+	if len(m.masks.texts) == 0 {
 		_, _ = m.To.Write(p)
 	} else {
-		m.pass(append(m.held, p...), m.mayContinue)
+		m.pass(append(m.held, p...), 0, m.masks.mayContinue)
 	}
 	return len(p), nil
 }
@@ -141,22 +215,25 @@ func (m *Masker) Write(p []byte) (int, error) {
 func (m *Masker) Masked() bool { return m.masked }
 
 // Flush ends the stream. It masks and writes the bytes that Write has held back.
-func (m *Masker) Flush() {
-	neverWait := func([]byte) bool { return false }
-	m.pass(m.held, neverWait)
-}
+func (m *Masker) Flush() { m.pass(m.held, 0, neverWait) }
 
-// pass masks and writes data, byte by byte. It stops at the first position at which mustWait is true, and keeps the
-// rest in m.held.
-func (m *Masker) pass(data []byte, mustWait func(rest []byte) bool) {
+func neverWait([]byte) bool { return false }
+
+// pass masks and writes data. It stops before the last keep bytes, or at the first position at which a text may begin
+// and mustWait is true. It keeps the rest in m.held.
+func (m *Masker) pass(data []byte, keep int, mustWait func(rest []byte) bool) {
 	out := make([]byte, 0, len(data))
-	for ; len(data) > 0 && !mustWait(data); data = data[1:] {
-		// Find the longest secret text that starts at this byte.
-		for _, text := range m.candidates(data) {
-			if bytes.HasPrefix(data, text) {
-				m.covered = max(m.covered, len(text))
-			}
+	for ; len(data) > keep; data = data[1:] {
+		if m.covered == 0 {
+			plain := min(m.masks.plainStart(data), len(data)-keep)
+			out = append(out, data[:plain]...)
+			data = data[plain:]
+			m.inMask = m.inMask && plain == 0
 		}
+		if len(data) == keep || mustWait(data) {
+			break
+		}
+		m.covered = max(m.covered, m.masks.longestAt(data))
 
 		// Copy a plain byte. A run of masked bytes becomes one maskText.
 		switch {
@@ -176,38 +253,16 @@ func (m *Masker) pass(data []byte, mustWait func(rest []byte) bool) {
 	}
 }
 
-// candidates returns the texts that begin with the same minMasked bytes as data.
-func (m *Masker) candidates(data []byte) [][]byte {
-	return m.texts[string(data[:min(len(data), minMasked)])]
-}
-
-// mayContinue reports whether the next write could complete a text that begins with rest.
-func (m *Masker) mayContinue(rest []byte) bool {
-	continues := func(text []byte) bool { return len(text) > len(rest) && bytes.HasPrefix(text, rest) }
-	if len(rest) >= minMasked {
-		return slices.ContainsFunc(m.candidates(rest), continues)
-	}
-
-	// rest is too short to look up. All texts of one entry start with the same bytes, so testing the first is enough.
-	for _, texts := range m.texts {
-		if continues(texts[0]) {
-			return true
-		}
-	}
-	return false
-}
-
 // MaskFrom returns data from an offset on, with the values masked. That includes a value that begins before the offset.
-func MaskFrom(data []byte, offset int, values [][]byte) []byte {
-	m := NewMasker(io.Discard, values)
-	if len(m.texts) == 0 {
+func MaskFrom(data []byte, offset int, masks Masks) []byte {
+	if len(masks.texts) == 0 {
 		return data[offset:]
 	}
 
 	// Scan and discard the part before the offset. The Masker then knows whether a value reaches across the offset.
 	// The part from the offset on stays in m.held, and Flush writes it to out.
-	reachedOffset := func(rest []byte) bool { return len(rest) <= len(data)-offset }
-	m.pass(data, reachedOffset)
+	m := NewMasker(io.Discard, masks)
+	m.pass(data, len(data)-offset, neverWait)
 
 	var out bytes.Buffer
 	m.To = &out

@@ -1,6 +1,7 @@
 package redact
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func TestMaskerHidesValuesInAnySplit(t *testing.T) {
 	} {
 		for size := 1; size <= len(text); size++ {
 			var out strings.Builder
-			m := NewMasker(&out, values)
+			m := NewMasker(&out, NewMasks(values))
 			for piece := range slices.Chunk([]byte(text), size) {
 				m.Write(piece)
 			}
@@ -42,7 +43,7 @@ func TestMaskerHidesValuesInAnySplit(t *testing.T) {
 		}
 	}
 
-	if got := string(MaskFrom([]byte("a correct-horse b"), 5, values)); got != "[secret] b" {
+	if got := string(MaskFrom([]byte("a correct-horse b"), 5, NewMasks(values))); got != "[secret] b" {
 		t.Errorf("a value that is cut off became %q", got)
 	}
 }
@@ -52,7 +53,7 @@ func TestMaskerHidesWhatSurroundsARedactedKey(t *testing.T) {
 		`"token":"swordfish"}`
 	leaks := func(values ...[]byte) bool {
 		var out strings.Builder
-		m := NewMasker(&out, values)
+		m := NewMasker(&out, NewMasks(values))
 		r := Redactor{To: m}
 		r.Write([]byte(value))
 		r.Flush()
@@ -65,5 +66,24 @@ func TestMaskerHidesWhatSurroundsARedactedKey(t *testing.T) {
 	}
 	if !leaks() {
 		t.Error("control: a text that is no secret was hidden")
+	}
+}
+
+// This is the work of "pacectl diff" for 500 changed files.
+func BenchmarkMaskManyFiles(b *testing.B) {
+	file := strings.Repeat("setting = a usual value\n", 20)
+	for _, count := range []int{0, 10, 100} {
+		b.Run(fmt.Sprint(count, "-secrets"), func(b *testing.B) {
+			var values [][]byte
+			for i := range count {
+				values = append(values, fmt.Appendf(nil, `%d: it's a "secret" & long`, i))
+			}
+			for b.Loop() {
+				masks := NewMasks(values)
+				for range 2 * 500 {
+					MaskFrom([]byte(Keys(file)), 0, masks)
+				}
+			}
+		})
 	}
 }
