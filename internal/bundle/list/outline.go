@@ -51,9 +51,6 @@ func (l List) Outline() Outline {
 // Empty reports whether the list has no entry, value or machine.
 func (o Outline) Empty() bool { return len(o.Entries)+len(o.Values)+len(o.Machines) == 0 }
 
-// For is List.For.
-func (o Outline) For(m Machine) []Entry { return List{Entries: o.Entries}.For(m) }
-
 // digestOf encodes the value first. That gives the same bytes before and after a list is signed.
 func digestOf(value json.RawMessage) string {
 	encoded, _ := json.Marshal(value)

@@ -167,8 +167,9 @@ func includeOrExclude(name string) string {
 
 // matchExclude compares a path with all patterns of Exclude, and records those that match.
 func (m *matcher) matchExclude(name string) (excluded bool) {
+	parts := strings.Split(joinAccents(name), "/")
 	for _, pattern := range m.Exclude {
-		if m.matches(pattern, name) {
+		if m.matches(pattern, parts) {
 			m.excluded[pattern] = true
 			excluded = true
 		}
@@ -179,8 +180,8 @@ func (m *matcher) matchExclude(name string) (excluded bool) {
 // matches follows two rules of .gitignore: a pattern without a slash matches in every folder, and one that
 // starts with a slash only at the top. A pattern may also start with the packed folder's name, as a shell completes it.
 // So in "pacectl push site", the patterns notes.txt, /notes.txt and site/notes.txt all match the name notes.txt.
-func (m *matcher) matches(pattern, name string) bool {
-	wanted, parts := m.globs[pattern], strings.Split(joinAccents(name), "/")
+func (m *matcher) matches(pattern string, parts []string) bool {
+	wanted := m.globs[pattern]
 	if !strings.Contains(pattern, "/") {
 		return wanted.matches(parts[len(parts)-1:])
 	}

@@ -12,7 +12,12 @@ import (
 )
 
 // glob is a compiled pattern. It has one expression for each part of a path, so no wildcard matches a slash.
-type glob []*regexp.Regexp
+type glob []globPart
+
+type globPart struct {
+	*regexp.Regexp
+	literal string // the longest text that each match contains; it rules out most names much faster
+}
 
 // globToken matches a set in brackets, an escaped character, or any one character. A set may start with a "]".
 var globToken = lazy.Regexp(`(?s)\[[!^]?\]?(\[:\w+:\]|\\.|[^\]])*\]|\\.|.`)
@@ -24,9 +29,22 @@ func compileGlob(pattern string) (compiled glob, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("%q is not a valid pattern", pattern)
 		}
-		compiled = append(compiled, expression)
+		compiled = append(compiled, globPart{expression, longestLiteral(part)})
 	}
 	return compiled, nil
+}
+
+// longestLiteral returns the longest run of plain ASCII characters in a part of a pattern.
+func longestLiteral(part string) (longest string) {
+	run := ""
+	for _, token := range globToken().FindAllString(part, -1) {
+		if len(token) > 1 || strings.ContainsAny(token, `*?[\`) {
+			run = ""
+		} else if run += token; len(run) > len(longest) {
+			longest = run
+		}
+	}
+	return longest
 }
 
 // escapedLetter matches a letter or digit after a backslash, or two backslashes. In a shell, [\d] is only the letter d.
@@ -54,7 +72,7 @@ func (g glob) matches(parts []string) bool { return len(g) == len(parts) && g.st
 // startsLike compares only as many parts as both the glob and the path have.
 func (g glob) startsLike(parts []string) bool {
 	for i := range min(len(g), len(parts)) {
-		if !g[i].MatchString(parts[i]) {
+		if !strings.Contains(parts[i], g[i].literal) || !g[i].MatchString(parts[i]) {
 			return false
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"strings"
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/util/display"
@@ -24,30 +25,36 @@ func (f *loadedFolder) checkPrivateSources(entries []list.Entry, lines []int) {
 	if !f.knowsModes {
 		return
 	}
-	usual := f.readersOf(OptionsFile)
+	known := map[string]fs.FileMode{}
+	usual := f.readersOf(OptionsFile, known)
 
 	// A later entry wins, so it can give a mode to one file of a folder.
-	laterOnly := map[string][][]string{} // by destination: the selectors of the later entries
+	isLater := map[[2]string]bool{} // by destination and selector
 	for i, entry := range slices.Backward(entries) {
-		coversEntry := func(only []string) bool { return len(only) == 0 || slices.Equal(only, entry.Only) }
-		isReplaced := slices.ContainsFunc(laterOnly[entry.To], coversEntry)
-		laterOnly[entry.To] = append(laterOnly[entry.To], entry.Only)
+		key := [2]string{entry.To, strings.Join(entry.Only, "\x00")}
+		isReplaced := isLater[key] || isLater[[2]string{entry.To, ""}]
+		isLater[key] = true
 
 		getsUsualMode := entry.From != "" && entry.Mode == "" && len(entry.Secrets) == 0
 		if isReplaced || !getsUsualMode {
 			continue
 		}
-		if readers := f.readersOf(entry.From); readers&othersMayRead == 0 && usual&^readers != 0 {
+		if readers := f.readersOf(entry.From, known); readers&othersMayRead == 0 && usual&^readers != 0 {
 			f.refuseEntry(lines[i], f.errPrivateSource(entry))
 		}
 	}
 }
 
 // readersOf returns whether the group and others may read a file. A private subfolder makes its files private too.
-func (f *openedFolder) readersOf(name string) fs.FileMode {
-	readers := groupMayRead | othersMayRead
-	for _, part := range withParents(name) {
-		readers &= f.readersAllowedBy(part)
+// known has the earlier results, by name.
+func (f *openedFolder) readersOf(name string, known map[string]fs.FileMode) fs.FileMode {
+	if name == "." {
+		return groupMayRead | othersMayRead
+	}
+	readers, isKnown := known[name]
+	if !isKnown {
+		readers = f.readersAllowedBy(name) & f.readersOf(path.Dir(name), known)
+		known[name] = readers
 	}
 	return readers
 }

@@ -14,7 +14,6 @@ import (
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/pack"
 	"pace-node/internal/bundle/templates"
-	"pace-node/internal/format/selector"
 	"pace-node/internal/format/signed"
 )
 
@@ -25,7 +24,9 @@ const maxContent = 16 << 20
 type Bundle struct {
 	List list.List // empty if the folder has none
 
-	lines    []int // of the entries, in pace.yaml
+	index    list.EntryIndex
+	lines    []int       // of the entries, in pace.yaml
+	firstAt  map[int]int // the first entry of each line; DestinationAt sets it
 	contents pack.Contents
 	renderer *templates.Renderer
 	selected []bool // for each entry, whether it has selected a machine so far
@@ -43,6 +44,7 @@ func Open(packed *pack.Packed) (b *Bundle, err error) {
 			return nil, err
 		}
 	}
+	b.index = list.IndexEntries(b.List.Entries)
 	b.selected = make([]bool, len(b.List.Entries))
 	b.renderer, err = templates.NewRenderer(b.List)
 	return b, err
@@ -60,10 +62,11 @@ type File struct {
 // Render calls visit for each of a machine's entries that works, and returns the problems of the others.
 // The error is that of ctx or visit, or a templates.LimitError: an endless template would take long for every machine.
 func (b *Bundle) Render(ctx context.Context, m list.Machine, visit func(File) error) (problems []string, err error) {
-	for i, entry := range b.List.Entries {
-		b.selected[i] = b.selected[i] || entry.Selects(m)
+	selecting := b.index.Selecting(m)
+	for _, i := range selecting {
+		b.selected[i] = true
 	}
-	entries := b.List.For(m)
+	entries := b.index.Winners(selecting)
 	problems = list.FindNested(entries)
 
 	for _, entry := range entries {
@@ -111,11 +114,18 @@ func (b *Bundle) LeftOut() (lines []int) {
 
 // DestinationAt returns the first path of the entry in a line of pace.yaml. The line must be from LeftOut.
 func (b *Bundle) DestinationAt(line int) string {
-	return b.List.Entries[slices.Index(b.lines, line)].To
+	if b.firstAt == nil {
+		b.firstAt = map[int]int{}
+		for i, line := range slices.Backward(b.lines) {
+			b.firstAt[line] = i
+		}
+	}
+	return b.List.Entries[b.firstAt[line]].To
 }
 
 // CheckOnly returns a problem for each "only" that does not fit the machines.
 func (b *Bundle) CheckOnly(machines []list.Machine) (problems []string) {
+	index := list.IndexMachines(machines)
 	var last list.Entry // A folder has many entries with the same selector, so check only the first.
 	for i, entry := range b.List.Entries {
 		isRepeat := slices.Equal(last.Only, entry.Only) && list.IsWindowsPath(last.To) == list.IsWindowsPath(entry.To)
@@ -125,9 +135,9 @@ func (b *Bundle) CheckOnly(machines []list.Machine) (problems []string) {
 		last = entry
 
 		start := fmt.Sprintf("%s line %d: only: ", pack.OptionsFile, b.lines[i])
-		if unmatched := Unmatched(entry.Only, machines); unmatched != "" {
+		if unmatched := Unmatched(entry.Only, index); unmatched != "" {
 			problems = append(problems, start+"no listed machine matches "+unmatched)
-		} else if !slices.ContainsFunc(machines, entry.Selects) {
+		} else if !index.Has(entry.Only, entry.Selects) {
 			problems = append(problems, start+"none of its machines has the system for "+entry.To+
 				"; a path with a drive letter is for machines with os: windows, and no other path is")
 		}
@@ -137,12 +147,9 @@ func (b *Bundle) CheckOnly(machines []list.Machine) (problems []string) {
 
 // Unmatched returns the part of a selector that selects none of the machines, or "". It tries each word alone too,
 // because the typo in "role=web role=bd" would otherwise pass. A name must be given as its list.IDOfName.
-func Unmatched(words []string, machines []list.Machine) string {
+func Unmatched(words []string, machines list.MachineIndex) string {
 	for _, part := range append(slices.Collect(slices.Chunk(words, 1)), words) {
-		isSelected := func(m list.Machine) bool {
-			return selector.Matches(part, selector.Machine{ID: m.ID, Labels: m.Labels})
-		}
-		if !slices.ContainsFunc(machines, isSelected) {
+		if !machines.Has(part, nil) {
 			return strings.TrimPrefix(strings.Join(part, " "), list.IDOfName(""))
 		}
 	}

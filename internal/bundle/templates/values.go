@@ -9,6 +9,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/selector"
+	"pace-node/internal/util/slicesx"
 )
 
 // machines is the template function of that name.
@@ -28,63 +29,93 @@ func (r *Renderer) machines(arguments ...any) ([]any, error) {
 	if err := r.current.step(int64(len(r.list.Machines)), int64(1+words+len(r.shared))); err != nil {
 		return nil, err
 	}
-	selected, err := selectListed(r.list, texts)
+	found, err := r.selection(key, texts)
 	if err != nil {
 		return nil, err
 	}
-
-	var items []any
-	for _, m := range selected {
-		if err := r.current.step(1, int64(1+len(m.Labels)+len(r.own[m.Name]))); err != nil {
-			return nil, err
-		}
-		items = append(items, describe(m.Machine(), merge(r.shared, r.own[m.Name])))
+	if err := r.current.step(1, found.steps); err != nil {
+		return nil, err
 	}
+
 	if r.current.selected == nil {
 		r.current.selected = map[string][]any{}
 	}
-	r.current.selected[key] = items
-	return items, nil
+	r.current.selected[key] = found.items
+	return found.items, nil
 }
 
-// selectListed returns the listed machines that the arguments of the function machines select.
-func selectListed(l list.List, texts []string) (selected []list.Listed, err error) {
-	if len(l.Machines) == 0 {
+// selection is a result of the function machines. No template can change it, so all templates and machines share it.
+type selection struct {
+	items []any
+	steps int64 // what a template pays for the items
+}
+
+// maxKeptItems limits the items in Renderer.selections, because a template may compute ever new selectors.
+const maxKeptItems = 1 << 20
+
+// selection returns the result for the arguments of the function machines. key is texts in one string.
+func (r *Renderer) selection(key string, texts []string) (selection, error) {
+	if found, isKept := r.selections[key]; isKept {
+		return found, nil
+	}
+	positions, err := r.selectListed(texts)
+	if err != nil {
+		return selection{}, err
+	}
+
+	var found selection
+	for _, i := range positions {
+		m := r.list.Machines[i]
+		if r.described[i] == nil {
+			r.described[i] = describe(m.Machine(), merge(r.shared, r.own[m.Name]))
+		}
+		found.items = append(found.items, r.described[i])
+		found.steps += int64(1 + len(m.Labels) + len(r.own[m.Name]))
+	}
+
+	if r.keptItems += len(positions) + len(key); r.keptItems > maxKeptItems {
+		clear(r.selections)
+		r.keptItems = 0
+	}
+	r.selections[key] = found
+	return found, nil
+}
+
+// selectListed returns the positions of the listed machines that the arguments of the function machines select.
+func (r *Renderer) selectListed(texts []string) (positions []int, err error) {
+	if len(r.list.Machines) == 0 {
 		return nil, functionError{reason: "pace.yaml lists no machines"}
+	}
+	if r.index == nil {
+		r.index = new(list.IndexMachines(slicesx.Map(r.list.Machines, list.Listed.Machine)))
 	}
 
 	// The list tells a name after a label, as in "role=web lb1", from a value with a space, as in "site=New York".
 	words := strings.Fields(strings.Join(texts, " "))
-	if slices.ContainsFunc(words, func(word string) bool { return !knows(l, word) }) {
+	if slices.ContainsFunc(words, func(word string) bool { return !r.knows(word) }) {
 		words = selector.Split(texts...)
 	}
 	for i, word := range words {
-		if !knows(l, word) {
+		if !r.knows(word) {
 			return nil, functionError{reason: "no machine in pace.yaml has the label or name", value: word}
 		}
-		if _, isName := l.Find(word); isName && word != selector.AllWord {
+		if _, isName := r.list.Find(word); isName && word != selector.AllWord {
 			words[i] = list.IDOfName(word)
 		}
 	}
 
-	for _, m := range l.Machines {
-		if selector.Matches(words, selector.Machine{ID: list.IDOfName(m.Name), Labels: m.Labels}) {
-			selected = append(selected, m)
-		}
-	}
-	if len(selected) == 0 {
+	if positions = r.index.Matching(words); len(positions) == 0 {
 		return nil, functionError{reason: "no machine in pace.yaml matches", value: strings.Join(texts, " ")}
 	}
-	return selected, nil
+	return positions, nil
 }
 
 // knows reports whether a word is "all", a listed name or a listed label.
-func knows(l list.List, word string) bool {
-	if key, value, isLabel := strings.Cut(word, "="); isLabel {
-		hasLabel := func(m list.Listed) bool { return m.Labels[key] == value }
-		return value != "" && slices.ContainsFunc(l.Machines, hasLabel)
+func (r *Renderer) knows(word string) bool {
+	if _, value, isLabel := strings.Cut(word, "="); isLabel {
+		return value != "" && r.index.HasLabel(word)
 	}
-	_, isListed := l.Find(word)
+	_, isListed := r.list.Find(word)
 	return isListed || word == selector.AllWord
 }
 
@@ -113,16 +144,28 @@ func fieldsOf(value any) (fields mapping, ok bool) {
 	return fields, ok
 }
 
-// merge returns the shared values, in which the others replace whole values. It changes none of its arguments.
-func merge(shared mapping, others ...mapping) mapping {
-	merged := shared
-	for _, values := range others {
-		if len(values) > 0 {
-			merged = maps.Clone(merged)
-			maps.Copy(merged, values)
+// merge returns the shared values, in which a machine's own replace whole values. It changes neither.
+func merge(shared, own mapping) mapping {
+	if len(own) == 0 {
+		return shared
+	}
+	merged := maps.Clone(shared)
+	maps.Copy(merged, own)
+	return merged
+}
+
+// overlay adds values to r.values, until the caller calls remove. That is faster than merge for many shared values.
+func (r *Renderer) overlay(values mapping) (remove func()) {
+	maps.Copy(r.values, values)
+	return func() {
+		for name := range values {
+			if shared, isShared := r.shared[name]; isShared {
+				r.values[name] = shared
+			} else {
+				delete(r.values, name)
+			}
 		}
 	}
-	return merged
 }
 
 // decodeValues returns whole numbers as int64, so that "eq .Values.port 80" works. Others stay as they were written.
