@@ -22,6 +22,11 @@ type shape struct {
 	named        int // entries that are each only for one listed machine
 	templates    int
 	loops        int // templates that list all machines
+	secretFiles  int // templates that each use one of the secrets
+	actions      int // in one more template
+	largeFiles   int // of 70 kB
+	links        int // entries with link, and as many with absent
+	ignored      int // files that git ignores, each by a pattern of its own
 	lines        int // of one more file; each change rewrites every tenth line
 	machines     int // in pace.yaml; each has a value of its own
 	values       int // shared values that nothing uses
@@ -29,6 +34,7 @@ type shape struct {
 	commits      int // with 0, the folder is in no git repository
 
 	secrets   int
+	pushes    int // earlier pushes
 	history   int // earlier runs on the machine
 	arguments int // of the command for run
 	printed   int // bytes that apply and that command print
@@ -44,6 +50,7 @@ type growingSite struct {
 	memory      string // a file system in memory, because flushes take long and need little CPU
 	destination string
 	version     int
+	mayFail     bool
 }
 
 func (r *run) newGrowingSite(size shape) *growingSite {
@@ -93,11 +100,17 @@ func (s *growingSite) measure(command string) time.Duration {
 		s.destination += "-moved"
 		s.writeOptions()
 		return s.cpuOf(push...)
+	case "revert": // All files change, and then apply fails.
+		s.version++
+		s.writeFiles()
+		lab.Script(s, s.folder+"/apply", "false")
+		s.mayFail = true
+		return s.cpuOf(push...)
 	case "take-back":
 		s.write("pace.yaml", "files: []")
 		return s.cpuOf(push...)
 	case "rollback":
-		return s.cpuOf("rollback", "1", key, "--soak=0", "--yes")
+		return s.cpuOf("rollback", fmt.Sprint(max(s.pushes, 1)), key, "--soak=0", "--yes")
 	case "drift": // Somebody has edited all files.
 		s.node.Host.Run("find", s.destination, "-type", "f", "-exec", "truncate", "--size=5", "{}", "+")
 		return s.cpuOf("apply", "alder")
@@ -110,6 +123,9 @@ func (s *growingSite) measure(command string) time.Duration {
 		return s.cpuOf("run", "alder", key, "--folder="+s.folder, "--", "true")
 	case "secret-set":
 		return s.setSecret("another")
+	case "secret-remove": // The attempt fails, because a template needs that secret.
+		s.mayFail = true
+		return s.cpuOf("secret", "remove", "secret-0", "--yes")
 	case "secret-list":
 		return s.cpuOf("secret", "list")
 	case "debug":
@@ -134,6 +150,10 @@ func (s *growingSite) start() {
 	s.node.Start().Run("trust", s.key+".pub")
 	for i := range s.secrets {
 		s.setSecret(fmt.Sprint("secret-", i))
+	}
+	for i := range s.pushes {
+		s.write("motd", fmt.Sprintln("push", i))
+		s.node.Run("push", s.folder, "--key="+s.key, "--soak=0", "--yes")
 	}
 	for range s.history {
 		s.node.Run("run", "alder", "--key="+s.key, "--", "true")
@@ -160,7 +180,8 @@ func (s *growingSite) cpuWithInput(input string, args ...string) time.Duration {
 	const differs, wasCut = 3, 65
 	before := nodeCPU()
 	_, err := s.node.Host.Output(cmd)
-	if exit := cmd.ProcessState.ExitCode(); !(args[0] == "diff" && exit == differs || exit == wasCut) {
+	exit := cmd.ProcessState.ExitCode()
+	if isExpected := (args[0] == "diff" && exit == differs) || exit == wasCut || s.mayFail; !isExpected {
 		lab.Check(s, err)
 	}
 	return nodeCPU() - before + cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
@@ -189,6 +210,15 @@ func (s *growingSite) writeFiles() {
 	writeEach(s.templates, "conf/%d.tmpl", `{{ .Name }} {{ .Values.domain }} {{ .Values.addr | default "none" }}`)
 	writeEach(s.loops, "conf/all-%d.tmpl", `{{ range machines "all" }}{{ .Name }} {{ .Values.addr }} {{ end }}`)
 
+	writeEach(s.largeFiles, "conf/%d.large", strings.Repeat(settings, 300))
+	writeEach(s.ignored, "conf/%d.ignored", "")
+	for i := range s.secretFiles {
+		s.write(fmt.Sprintf("conf/secret-%d.tmpl", i), fmt.Sprintf(`%d {{ secret "secret-%d" }}`, i, i%s.secrets))
+	}
+	if s.actions > 0 {
+		s.write("conf/long.tmpl", strings.Repeat("{{ .Name }} {{ .Values.domain }}\n", s.actions/2))
+	}
+
 	var long strings.Builder
 	for line := range s.lines {
 		if line%10 == 0 {
@@ -212,6 +242,7 @@ func (s *growingSite) writeOptions() {
 	addEach(s.entries, "- {from: entries/$N/, to: $TO/$N/}")
 	addEach(s.steps, "- {from: entries/$N/file.conf, to: $TO/step-$N, then: echo step $N}")
 	addEach(s.named, "- {from: motd, to: $TO/own, only: m$N}")
+	addEach(s.links, "- {link: /dev/null, to: $TO/link-$N}\n- {absent: true, to: $TO/absent-$N}")
 	addEach(1, "values:\n  domain: example.org")
 	addEach(s.shape.values, "  shared$N: value")
 	addEach(min(s.machines, 1), "machines:\n  alder: {values: {addr: first}}")
@@ -219,6 +250,11 @@ func (s *growingSite) writeOptions() {
 	addEach(min(s.patterns, 1), "exclude:")
 	addEach(s.patterns, `- "*.old$N"`)
 	s.write("pace.yaml", text.String())
+
+	text.Reset()
+	if addEach(s.ignored, "/conf/$N.ignored"); s.ignored > 0 {
+		s.write(".gitignore", text.String())
+	}
 }
 
 func (s *growingSite) git(input string, args ...string) {
