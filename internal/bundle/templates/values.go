@@ -9,7 +9,6 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/selector"
-	"pace-node/internal/util/slicesx"
 )
 
 // machines is the template function of that name.
@@ -87,7 +86,11 @@ func (r *Renderer) selectListed(texts []string) (positions []int, err error) {
 		return nil, functionError{reason: "pace.yaml lists no machines"}
 	}
 	if r.index == nil {
-		r.index = new(list.IndexMachines(slicesx.Map(r.list.Machines, list.Listed.Machine)))
+		machines := make([]list.Machine, len(r.list.Machines))
+		for i, listed := range r.list.Machines {
+			machines[i] = listed.Machine()
+		}
+		r.index = new(list.IndexMachines(machines))
 	}
 
 	// The list tells a name after a label, as in "role=web lb1", from a value with a space, as in "site=New York".
