@@ -56,7 +56,7 @@ type growingSite struct {
 func (r *run) newGrowingSite(size shape) *growingSite {
 	host := lab.NewHost(r)
 	s := &growingSite{run: r, shape: size, folder: lab.TempDir(r), key: host.Dir + "/key", memory: lab.TempDir(r)}
-	host.Mount("tmpfs", s.memory, "mode=0700")
+	host.Mount("tmpfs", s.memory, "mode=0755") // diff compares no lines in a private folder.
 	s.node = r.node(host, "alder")
 	s.node.Dir, s.destination = s.memory+"/alder", s.memory+"/placed"
 

@@ -69,10 +69,10 @@ func TestMaskerHidesWhatSurroundsARedactedKey(t *testing.T) {
 	}
 }
 
-// This is the work of "pacectl diff" for 500 changed files.
+// This is the masking that "pacectl diff" needs for 500 changed files.
 func BenchmarkMaskManyFiles(b *testing.B) {
 	file := strings.Repeat("setting = a usual value\n", 20)
-	for _, count := range []int{0, 10, 100} {
+	for _, count := range []int{1, 10, 100} {
 		b.Run(fmt.Sprint(count, "-secrets"), func(b *testing.B) {
 			var values [][]byte
 			for i := range count {
