@@ -17,7 +17,8 @@ var byteOrderMark = regexp.MustCompile(`(?i)(\\u|\\U0000|0x)(feff|fffe)\b|\\ufef
 func TestOnlyTextfileKnowsByteOrderMarks(t *testing.T) {
 	allowed := []string{
 		"internal/util/textfile/textfile.go",
-		"internal/format/terms/text.go", // It lists the invisible characters that no name may have.
+		"internal/format/terms/text.go",   // It lists the invisible characters that no name may have.
+		"internal/machine/config/yaml.go", // It lists the characters that YAML forbids.
 	}
 	root := filepath.Dir(internal)
 	for _, folder := range []string{"cmd", "internal", "platform"} {
