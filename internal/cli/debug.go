@@ -108,7 +108,7 @@ func localReport(s *session.Session) (doctor.Report, error) {
 		return doctor.Report{}, host.NewError("only an administrator can read the node's state and log",
 			"As an administrator, run: "+suggest.Command("sudo pacectl debug"))
 	}
-	settings := config.Describe(s.NodeFlags, os.LookupEnv, s.Host.StoredSettings, os.ReadFile)
+	settings := config.Describe(s.NodeFlags, os.LookupEnv, s.Host.StoredSettings, config.ReadFile)
 	return doctor.NewReport(s.Ctx, s.Machine, settings)
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 
 	"pace-node/internal/machine/config"
@@ -24,7 +23,7 @@ func (s system) RunPackageFlag(flag string, stderr io.Writer) (handled bool, err
 		keepFirewalldProfile(&report)
 	case "--open-firewall":
 		// Read only the stored settings: no arguments, and no environment.
-		settings, _, err := config.Parse(nil, nil, s.StoredSettings, os.ReadFile)
+		settings, _, err := config.Parse(nil, nil, s.StoredSettings, config.ReadFile)
 		if err != nil {
 			fmt.Fprintln(stderr, "pace-node: the firewall was not updated:", err)
 			return true, nil // No node starts with such settings. In an image, they may still be incomplete.

@@ -27,7 +27,7 @@ func Describe(ctx context.Context, h host.Host, stdin io.Reader, stdout io.Write
 	if _, err := io.ReadFull(stdin, nonce[:]); err != nil {
 		return err
 	}
-	cfg, _, err := config.Parse(nil, os.LookupEnv, h.StoredSettings, os.ReadFile)
+	cfg, _, err := config.Parse(nil, os.LookupEnv, h.StoredSettings, config.ReadFile)
 	if err != nil {
 		return err
 	}

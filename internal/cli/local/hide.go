@@ -52,7 +52,7 @@ func HideSecrets(ctx context.Context, h host.Host, log io.Writer) error {
 	if host.Exists(settingsFile) && othersCanChange(settingsFile) {
 		return nil
 	}
-	settings, _, err := config.Parse(nil, nil, h.StoredSettings, os.ReadFile) // without flags and environment
+	settings, _, err := config.Parse(nil, nil, h.StoredSettings, config.ReadFile) // without flags and environment
 	if err != nil || (settings.File != "" && othersCanChange(settings.File)) {
 		return nil // The node reports invalid settings, and the doctor reports unsafe files.
 	}
@@ -162,13 +162,13 @@ type optionsFile string
 func (f optionsFile) path() string { return string(f) }
 
 func (f optionsFile) value(option string) string {
-	text, _ := os.ReadFile(f.path())
+	text, _ := config.ReadFile(f.path())
 	return yamlValues(text)[option]
 }
 
 // set replaces only the text of that option, so that the administrator's comments and layout stay.
 func (f optionsFile) set(option, value string) error {
-	text, err := os.ReadFile(f.path())
+	text, err := config.ReadFile(f.path())
 	if err != nil {
 		return err
 	}

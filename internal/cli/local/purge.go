@@ -45,7 +45,7 @@ func (m *Machine) PlanPurge() (p Purge, err error) {
 	if err != nil {
 		return p, withSudoHint(err)
 	}
-	dir, err := m.serviceStateDir(os.ReadFile)
+	dir, err := m.serviceStateDir(config.ReadFile)
 	if err != nil {
 		return p, err
 	}

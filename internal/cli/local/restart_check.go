@@ -117,7 +117,7 @@ func failureOrNil(err error) *api.Failure {
 }
 
 func loadAndTryStart(ctx context.Context, h host.Host, args []string) error {
-	settings, _, err := config.Parse(args, os.LookupEnv, h.StoredSettings, os.ReadFile)
+	settings, _, err := config.Parse(args, os.LookupEnv, h.StoredSettings, config.ReadFile)
 	if err != nil {
 		return err
 	}

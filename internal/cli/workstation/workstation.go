@@ -14,10 +14,14 @@ import (
 	"strings"
 
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/bounded"
 )
 
 // stateFormat is the format of the State's file.
 const stateFormat durable.Format = 1
+
+// maxFile limits the State's file, in bytes. That is room for thirty fleets whose signer lists are full.
+const maxFile = 64 << 20
 
 // State is the content of the file pace-node/workstation.json in the account's configuration folder.
 type State struct {
@@ -123,7 +127,11 @@ func (s *State) read(path string) error {
 		return nil
 	}
 
-	return durable.ReadJSON(path, stateFormat, s)
+	data, err := bounded.ReadFile(path, maxFile)
+	if err != nil {
+		return err
+	}
+	return durable.DecodeJSON(data, stateFormat, s)
 }
 
 // Update loads the State, lets edit change it, and saves it. If edit fails, nothing is saved.

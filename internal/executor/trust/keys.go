@@ -15,13 +15,17 @@ import (
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/terms"
 	"pace-node/internal/system/durable"
+	"pace-node/internal/util/bounded"
 	"pace-node/internal/util/textfile"
 )
+
+// maxKeysFile limits Home.KeysFile, in bytes. That is room for thousands of RSA keys.
+const maxKeysFile = 16 << 20
 
 // Keys returns the trusted keys of all fleets; none if the file is missing. To verify a signature, use KeysFor.
 // It fails if other accounts can change the file.
 func (h Home) Keys() ([]signed.Key, error) {
-	data, err := os.ReadFile(h.KeysFile)
+	data, err := bounded.ReadFile(h.KeysFile, maxKeysFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -6,10 +6,15 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"pace-node/internal/util/bounded"
 )
 
-// MaxFile limits the --config file, in bytes.
+// MaxFile limits the --config file and the file of the service's settings, in bytes.
 const MaxFile = 1 << 20
+
+// ReadFile reads such a file.
+func ReadFile(path string) ([]byte, error) { return bounded.ReadFile(path, MaxFile) }
 
 // loadFile applies the --config file: one YAML mapping whose keys are option names with underscores.
 func (l *loader) loadFile(name string, data []byte) error {

@@ -61,7 +61,7 @@ type envEntry struct {
 func (f EnvFile) String() string { return f.Path }
 
 func (f EnvFile) parse() (entries []envEntry, err error) {
-	data, err := os.ReadFile(f.Path)
+	data, err := config.ReadFile(f.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (f EnvFile) Delete(key string) error {
 
 // Snapshot returns a function that restores the file's exact text, or deletes the file if there is none now.
 func (f EnvFile) Snapshot() (restore func() error, err error) {
-	text, err := os.ReadFile(f.Path)
+	text, err := config.ReadFile(f.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return func() error { return os.Remove(f.Path) }, nil
 	}

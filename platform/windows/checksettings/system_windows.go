@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"os"
 
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/svc/eventlog"
@@ -34,7 +33,7 @@ func report(text string) {
 // rights to read it. The install itself checks the invite again.
 func currentRecord() statedir.Record {
 	system := platform.New()
-	cfg, _, _ := config.Parse(nil, nil, system.StoredSettings, os.ReadFile)
+	cfg, _, _ := config.Parse(nil, nil, system.StoredSettings, config.ReadFile)
 	record, _, _ := statedir.Peek(cmp.Or(cfg.StateDir, system.StateDir()))
 	return record
 }
