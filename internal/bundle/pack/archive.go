@@ -6,7 +6,6 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"errors"
-	"io"
 	"slices"
 
 	"pace-node/internal/bundle/list"
@@ -53,7 +52,7 @@ func (w *archiveWriter) finish(files *list.List) ([]byte, error) {
 
 // write compresses one entry by itself. A file that has not changed then gives the same bytes in the next archive,
 // and machines need not download them again. Any gzip program reads the result as one stream.
-func (w *archiveWriter) write(section io.Writer, header tar.Header, content []byte) error {
+func (w *archiveWriter) write(section *bytes.Buffer, header tar.Header, content []byte) error {
 	header.Size = int64(len(content))
 	w.unpacked += header.Size
 
@@ -62,6 +61,13 @@ func (w *archiveWriter) write(section io.Writer, header tar.Header, content []by
 	if err := files.WriteHeader(&header); err != nil {
 		return err
 	}
-	_, err := files.Write(content)
-	return errors.Join(err, files.Flush(), w.zipped.Close())
+	for part := range slices.Chunk(content, 1<<20) {
+		if section.Len() > signed.MaxArchive {
+			return nil // The caller refuses this archive, so the rest would only cost time and memory.
+		}
+		if _, err := files.Write(part); err != nil {
+			return err
+		}
+	}
+	return errors.Join(files.Flush(), w.zipped.Close())
 }

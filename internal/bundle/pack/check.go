@@ -120,6 +120,10 @@ func (f *checkedFolder) checkNames() {
 	}
 }
 
+func (f *checkedFolder) packsTooLarge() error {
+	return f.archiveTooLarge(fmt.Sprintf("packs to more than %d MiB", signed.MaxArchive>>20))
+}
+
 // archiveTooLarge returns an error for a folder whose small files exceed a limit. It names their largest part.
 func (f *checkedFolder) archiveTooLarge(problem string) error {
 	largest := largestPart(slices.DeleteFunc(slices.Clone(f.entries), f.isLarge))

@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pace-node/internal/util/bounded"
 	"pace-node/internal/util/textfile"
 )
 
@@ -99,8 +100,12 @@ func (r repository) copyRules(top, inside string) (repository, error) {
 		return repository{}, err
 	}
 
+	account, local := r.accountRules(), r.localRules()
+	if err := checkRules(account, local); err != nil {
+		return repository{}, err
+	}
 	// A later line wins, so the account's rules come before those of the checkout.
-	rules := map[string]string{".git/info/exclude": readRules(r.accountRules()) + "\n" + readRules(r.localRules())}
+	rules := map[string]string{".git/info/exclude": readRules(account) + "\n" + readRules(local)}
 	for inside != "." {
 		inside = filepath.Dir(inside)
 		name := filepath.Join(inside, ".gitignore")
@@ -146,7 +151,7 @@ func readRules(file string) string {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
-	text, _ := os.ReadFile(file)
+	text, _ := bounded.ReadFile(file, maxRules) // checkRules refuses a larger file.
 	return joinAccents(string(textfile.Decode(text)))
 }
 

@@ -66,6 +66,9 @@ func load(ctx context.Context, checked *checkedFolder, progress func(left int64)
 		if err := f.archive.add(header, content); err != nil {
 			return nil, cannotPack(f.folder, err)
 		}
+		if f.archive.small.Len() > signed.MaxArchive {
+			return nil, f.packsTooLarge()
+		}
 	}
 	return f, nil
 }

@@ -75,6 +75,10 @@ func openCheckout(top, folder string) (repository, error) {
 // openRepository returns a repository in which all of git's filters are off. That includes the operator's own filters,
 // because they may run a script from the checkout.
 func openRepository(gitDir, top, folder string) (repository, error) {
+	if err := checkRules(rulesFor(gitDir, top, folder)...); err != nil {
+		return repository{}, err
+	}
+
 	r := repository{folder: folder, top: top, flags: []string{"--git-dir=" + gitDir, "--work-tree=" + top}}
 	settings, err := r.list("config", "-z", "--list")
 	if err != nil {

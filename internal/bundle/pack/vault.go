@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"pace-node/internal/util/bounded"
 	"pace-node/internal/util/lazy"
 	"pace-node/internal/util/textfile"
 )
@@ -68,7 +69,7 @@ func (f *loadedFolder) findOperatorsVaultPasswords() {
 		if err := CheckPath(file); err != nil && !errors.Is(err, errUncheckedLink) {
 			continue // The path may lead through a link that is in git, and a commit could point that link anywhere.
 		}
-		if config, err := os.ReadFile(file); err == nil {
+		if config, err := bounded.ReadFile(file, maxRules); err == nil {
 			f.addVaultPasswords(vaultFilesInConfig(filepath.Dir(file), config))
 		}
 	}

@@ -53,6 +53,9 @@ func (f *walkedFolder) visit(name string, found fs.DirEntry, err error) error {
 		return skip(found)
 	}
 
+	if len(f.entries) > signed.MaxEntries {
+		return f.onlyCount(name)
+	}
 	entry, err := f.validEntry(name, found)
 	if err == nil && found.IsDir() {
 		err = f.enter(name)
@@ -63,6 +66,16 @@ func (f *walkedFolder) visit(name string, found fs.DirEntry, err error) error {
 	}
 	f.entries = append(f.entries, entry)
 	f.scripts.Add(entry)
+	return nil
+}
+
+// onlyCount notes a name in a folder that has too many entries, so that checkSize can name the part with the most.
+// It ends the walk of a huge folder.
+func (f *walkedFolder) onlyCount(name string) error {
+	f.entries = append(f.entries, &tar.Header{Name: name})
+	if len(f.entries) > 2*signed.MaxEntries {
+		return fs.SkipAll
+	}
 	return nil
 }
 
@@ -77,6 +90,9 @@ func (f *openedFolder) validEntry(name string, found fs.DirEntry) (*tar.Header, 
 	}
 	if strings.EqualFold(name, signed.FileList) {
 		return nil, errors.New("this name is reserved for the signed list; delete the file")
+	}
+	if hasLargeRules(name, entry.Size) {
+		return nil, errLargeRules
 	}
 	if f.git.file(name).unmerged {
 		return nil, errors.New("it has a merge conflict; resolve that, and add the file to git")
@@ -107,10 +123,11 @@ func (f *openedFolder) enter(name string) error {
 	if f.git.file(name).mode != gitSubmodule {
 		return nil
 	}
-	if files, _ := os.ReadDir(folder); len(files) == 0 { // An unreadable submodule is refused too.
+	files, err := os.ReadDir(folder)
+	if err == nil && len(files) == 0 {
 		return errors.New("this submodule is empty; to fill it, run: git submodule update --init")
 	}
-	return nil
+	return err
 }
 
 // enterRepository records what git says about a submodule, or about another checkout inside the packed folder.
