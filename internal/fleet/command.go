@@ -115,7 +115,8 @@ func (c Command) EncodeFor(format int) ([]byte, error) {
 // DecodeCommand reads a command. The error is ErrFormatNewer or ErrMalformed.
 func DecodeCommand(b []byte) (Command, error) {
 	if len(b) > MaxCommand {
-		return Command{}, fmt.Errorf("%w: %d bytes, but the limit is %d", ErrMalformed, len(b), MaxCommand)
+		return Command{}, fmt.Errorf("%w, or its names and values are too long: %d bytes, but the limit is %d",
+			ErrMalformed, len(b), MaxCommand)
 	}
 	if string(b) == `{"v":1,"kind":"empty"}` { // The most frequent command on a learner.
 		return Command{V: 1, Payload: empty{}}, nil

@@ -36,10 +36,14 @@ func Node(streams transport.Opener, name string) api.Caller {
 			return nil, refused
 		}
 		// A request that is too large was never sent, so that error does not mean that the node failed to answer.
-		if err != nil && !errors.Is(err, transport.ErrFrameTooLarge) {
+		if errors.Is(err, transport.ErrFrameTooLarge) {
+			return nil, fmt.Errorf("the arguments are too long for one request; shorten them, or split the command: %w",
+				err)
+		}
+		if err != nil {
 			return nil, &api.NoAnswerError{Where: name, Err: err}
 		}
-		return answer, err
+		return answer, nil
 	}
 }
 

@@ -3,7 +3,7 @@ package backend
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -61,7 +61,8 @@ func (b *Backend) listMachines(
 	mostWords := max(len(query.Names), len(query.Filters), len(query.Facts), len(strings.Fields(query.Search)))
 	switch {
 	case mostWords > maxQueryWords:
-		return api.Listing{}, api.Malformed("machines", errors.New("the query has too many words"))
+		return api.Listing{}, api.Refuse(fmt.Sprintf("the selection has more than %d words", maxQueryWords),
+			"Split the command, or give those machines one label and select that.")
 	case readers == forMembers && slices.ContainsFunc(query.Filters, selector.IsFact):
 		return api.Listing{}, api.Refuse("only a voter's administrator can select by facts", "Use names or labels.")
 	case query.Self: // Select this machine by its key. If the query is forwarded, "self" would select the leader.

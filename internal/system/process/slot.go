@@ -25,7 +25,7 @@ const (
 
 const (
 	slotPoll      = 100 * time.Millisecond
-	maxSlotOutput = 256 << 20 // bytes; a program that prints more is killed before it fills the disk
+	MaxSlotOutput = 256 << 20 // bytes; a program that prints more is killed before it fills the disk
 	slotPiece     = 1 << 20   // bytes to copy between two checks of that limit
 )
 
@@ -111,7 +111,7 @@ func (s Slot) Run(ctx context.Context, name string, command Command) (Result, er
 	}
 
 	outputSize := output.copy(math.MaxInt64)
-	if outputSize > maxSlotOutput {
+	if outputSize > MaxSlotOutput {
 		result = Result{End: OutputTooLarge}
 	}
 	result.Stderr = s.readOutput(command.MaxStderr) // With MergeOutput, Stderr also holds the standard output.
@@ -193,7 +193,7 @@ func watch(ctx context.Context, exited <-chan struct{}, output *follower) (end E
 		return Canceled, true
 	case <-time.After(slotPoll):
 		size := output.copy(slotPiece)
-		return OutputTooLarge, size > maxSlotOutput
+		return OutputTooLarge, size > MaxSlotOutput
 	}
 }
 
@@ -223,7 +223,7 @@ func (f *follower) copy(most int64) int64 {
 // The file is locked for as long as any process has it open for writing.
 func (f *follower) progress() (size int64, open bool) {
 	size = f.copy(slotPiece)
-	return size, size <= maxSlotOutput && isLocked(f.path)
+	return size, size <= MaxSlotOutput && isLocked(f.path)
 }
 
 // start starts a command under a supervisor, and records its name.

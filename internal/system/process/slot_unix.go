@@ -17,7 +17,7 @@ func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
 	// The copier is a cat that copies the pipe to the file.
 	//
 	// "ulimit -f" limits the file's size, in blocks of 512 bytes, even while pace-node is not running. The limit is one
-	// block above maxSlotOutput, so that Slot.Run can see that the program has printed too much.
+	// block above MaxSlotOutput, so that Slot.Run can see that the program has printed too much.
 	// The system kills a cat that passes the limit, and "ulimit -c 0" prevents the core dump.
 	//
 	// A closed pipe would kill the program. So if the file or the disk is full, a second cat reads and drops the rest.
@@ -28,7 +28,7 @@ func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
 	}
 	copier := fmt.Sprintf(
 		`(trap "" TERM; ulimit -c 0; ulimit -f %d; cat || cat >/dev/null) <"$pipe" 2>/dev/null 3>&- &`,
-		maxSlotOutput/512+1)
+		MaxSlotOutput/512+1)
 
 	// The shell inherits the Slot's locked lockFile as descriptor 3. "3>&-" closes that descriptor for the program,
 	// because a daemon that the program starts would hold the lock forever.
