@@ -128,7 +128,7 @@ func confirmRecovery(s *session.Session, options confirmOptions) error {
 	if options.maxDate != "" {
 		date, err := time.Parse(time.DateOnly, options.maxDate)
 		if err != nil {
-			return ui.UsageError("Use a date such as --max-date=2037-01-31", "invalid date %q", options.maxDate)
+			return ui.UsageError("Use a date such as --max-date=2037-01-31", "invalid date: %v", err)
 		}
 		c.OutrankUpTo(date)
 	}

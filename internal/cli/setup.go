@@ -3,8 +3,11 @@ package cli
 // This file has what init and add share. Package setup does their work.
 
 import (
+	"errors"
 	"io"
+	"io/fs"
 	"math"
+	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -90,7 +93,7 @@ func sameLabels(hosts, words []string) (map[string]map[string]string, error) {
 // It goes by the name that the operator has typed. A host's own name is only a claim.
 func listedLabels(hosts []string, folder string) (map[string]map[string]string, error) {
 	file := optionsFileIn(folder)
-	if folder == "" || !isPresent(file) {
+	if _, err := os.Lstat(file); folder == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil, ui.UsageError("Name the folder that you push, as in --labels-from=site.",
 			"there is no %s in %q", pack.OptionsFile, folder)
 	}

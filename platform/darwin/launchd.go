@@ -189,8 +189,8 @@ func (l launchd) updateFirewall(ctx context.Context, name, action string, report
 	}
 
 	if _, err := l.run(ctx, firewall, action, program); err != nil {
-		report.Notef("cannot update the application firewall. If it is on, run: sudo %s %s %s",
-			firewall, action, display.Argument(program))
+		report.Notef("cannot update the application firewall: %v. If it is on, run: sudo %s %s %s",
+			err, firewall, action, display.Argument(program))
 	}
 }
 

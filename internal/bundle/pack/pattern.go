@@ -4,8 +4,10 @@ package pack
 // the opposite, and it has no classes such as [:digit:].
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
+	"regexp/syntax"
 	"strings"
 
 	"pace-node/internal/util/lazy"
@@ -26,8 +28,11 @@ var globToken = lazy.Regexp(`(?s)\[[!^]?\]?(\[:\w+:\]|\\.|[^\]])*\]|\\.|.`)
 func compileGlob(pattern string) (compiled glob, err error) {
 	for part := range strings.SplitSeq(pattern, "/") {
 		expression, err := regexp.Compile(`(?s)^` + globToken().ReplaceAllStringFunc(part, tokenAsRegexp) + `$`)
+		if invalid, ok := errors.AsType[*syntax.Error](err); ok { // Its whole text would quote our expression.
+			err = errors.New(invalid.Code.String())
+		}
 		if err != nil {
-			return nil, fmt.Errorf("%q is not a valid pattern", pattern)
+			return nil, fmt.Errorf("%q is not a valid pattern: %w", pattern, err)
 		}
 		compiled = append(compiled, globPart{expression, longestLiteral(part)})
 	}

@@ -32,7 +32,11 @@ func CheckBackupPath(path string) error {
 	if exists(path) {
 		return host.WithFix(ErrBackup, path+" already exists", "Use another name, or add --replace.")
 	}
-	if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() {
+	info, err := os.Stat(filepath.Dir(path))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return host.WithFix(ErrBackup, "cannot use the backup's folder: "+err.Error(), "Use another path.")
+	}
+	if err != nil || !info.IsDir() {
 		return host.WithFix(ErrBackup, filepath.Dir(path)+" is not a folder", "Create the folder, or use another path.")
 	}
 	return nil
@@ -162,6 +166,9 @@ func DecryptBackup(file *os.File, passphrase []byte) (*io.SectionReader, error) 
 	start, err := io.ReadAll(io.NewSectionReader(file, 0, int64(len(ageMagic))))
 	if err != nil {
 		return nil, err
+	}
+	if len(start) == 0 {
+		return nil, fmt.Errorf("%w: it is empty", ErrBackup)
 	}
 	if string(start) != ageMagic {
 		return nil, fmt.Errorf("%w: its header is wrong", ErrBackup)

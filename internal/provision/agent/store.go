@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -228,8 +229,9 @@ func (s store) load(dir string, m manifest) (files []file, _ error) {
 		allowed, _ := parseMode(entry.Mode)
 		data, mode, err := s.read(dir + "/" + entry.Path)
 		switch {
-		case err != nil:
-			return nil, fmt.Errorf("%.128q is missing or unreadable", entry.Path)
+		case err != nil: // Do not wrap it, because fs.ErrNotExist means that there is no manifest.
+			cause := cmp.Or(errors.Unwrap(err), err)
+			return nil, fmt.Errorf("%.128q is missing or unreadable: %.200v", entry.Path, cause)
 		case hash(data) != entry.SHA256:
 			return nil, fmt.Errorf("%.128q was changed", entry.Path)
 		case hasModes && mode&^allowed != 0: // A stricter mode is fine.

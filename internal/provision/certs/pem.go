@@ -25,8 +25,11 @@ var (
 func Parse(text string) (certificates []*x509.Certificate, _ error) {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil || block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("has no valid certificate in block %d", len(certificates)+1)
+		if block.Type != "CERTIFICATE" {
+			err = errors.New("its first line is not BEGIN CERTIFICATE")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("has no valid certificate in block %d: %.200v", len(certificates)+1, err)
 		}
 		certificates = append(certificates, c)
 	}

@@ -2,7 +2,7 @@
 package durations
 
 import (
-	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -28,7 +28,7 @@ func Parse(s string) (time.Duration, error) {
 
 	d, err := time.ParseDuration(s)
 	if err != nil {
-		return 0, errors.New("expected a duration such as 90s, 15m, 1h30m or 30d")
+		return 0, fmt.Errorf("expected a duration such as 90s, 15m, 1h30m or 30d (%w)", err)
 	}
 	return d, nil
 }
