@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -89,6 +90,9 @@ func readInvite(out *ui.Console) string {
 		}
 		for i := range maxLines {
 			line, err := ui.ReadLine(input)
+			if err != nil && !errors.Is(err, io.EOF) {
+				out.Note("cannot read the invite: %v", err)
+			}
 			all += line
 			givesUp := isTyped && i > 0 && strings.TrimSpace(line) == ""
 			if err != nil || givesUp || !invite.MayContinue(all) {
