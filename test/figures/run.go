@@ -16,7 +16,8 @@ import (
 )
 
 // startSSH lets "ssh voter" on the workstation reach a real sshd on the leader's host. The two may be the same host.
-func (r *run) startSSH(workstation *lab.Host, leader *lab.Node, key string) {
+// settings are further lines of sshd_config.
+func (r *run) startSSH(workstation *lab.Host, leader *lab.Node, key string, settings ...string) {
 	host := leader.Host
 	host.Mount("tmpfs", "/run", "mode=0755")
 	host.Run("mkdir", "/run/sshd")
@@ -35,7 +36,7 @@ UsePAM no
 Subsystem sftp internal-sftp
 # Another HOME keeps root's shell profile out of the measurement.
 SetEnv HOME=/run PATH=%[2]s:/usr/bin:/bin PACE_STATE_DIR=%[3]s
-`, key, filepath.Dir(r.binary()), leader.Dir, host.Addr))
+`, key, filepath.Dir(r.binary()), leader.Dir, host.Addr)+strings.Join(settings, "\n"))
 
 	host.Background(lab.Command("/usr/sbin/sshd", "-D", "-f", config))
 	lab.Until(r, "sshd accepts the key", func() (bool, any) {

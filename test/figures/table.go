@@ -65,7 +65,7 @@ func measurements() []measurement {
 		largeSite, fastLink, starting, joining, powerOn(30), powerOn(100),
 		smallPush, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50), rendering,
 		largeCosts, rollbackTraffic, lineBesideSmallFiles, backupCosts,
-		runAgainstSSH, loginAgainstJump, runOnMany,
+		pushAgainstClush, runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
 		wholeFleet, largeFailover, queueOfThreeVoters,
 	}, growthMeasurements()...)
