@@ -236,7 +236,9 @@ func (l *leader) withInputs(
 
 // follow asks a machine about its attempt until the attempt has a result, or the machine is removed.
 func (l *leader) follow(ctx context.Context, t *attempt) {
-	retry := limit.Backoff{First: time.Millisecond, Max: attemptRetry}
+	// The backoff keeps a machine from making the leader ask without a pause. It starts tiny, because an honest machine
+	// answers once for each phase, and the next machine waits for the last answer.
+	retry := limit.Backoff{First: 20 * time.Microsecond, Max: attemptRetry}
 	for asked := 1; ; asked++ {
 		v := l.node.View()
 		m, isMember := v.Member(t.id)

@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	// stepGap is the least time between two steps. A step looks at every machine, so one step should handle a whole
-	// burst of events.
-	stepGap = 25 * time.Millisecond
+	// A step looks at every machine, so one step should handle a whole burst of events. But each wave waits for several
+	// steps. So the least time between two steps grows with the fleet.
+	stepGapPerMachine = 200 * time.Microsecond
+	minStepGap        = 5 * time.Millisecond
+	maxStepGap        = 25 * time.Millisecond
 	// Without events, a step follows after busyTick while machines are working, and otherwise after idleTick.
 	busyTick = time.Second
 	idleTick = 15 * time.Second
@@ -92,6 +94,8 @@ func (s *Service) Lead(ctx context.Context) {
 			s.wakeVerdict.Send()
 		}
 		wasBusy = busy
+
+		stepGap := min(max(time.Duration(l.node.View().Len())*stepGapPerMachine, minStepGap), maxStepGap)
 
 		// Before the first push, an idle leader needs no tick, because Service.Changed wakes it for that push.
 		var tick <-chan time.Time
