@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"pace-node/internal/format/signed"
@@ -105,6 +106,9 @@ func (c *Copies) writeStaged(ctx context.Context, files []File, input io.Reader)
 
 var errNotSigned = fmt.Errorf("%w: the content is not what was signed", signed.ErrDamaged)
 
+// pieceBuffers saves allocations, because a bundle may have thousands of large files.
+var pieceBuffers = sync.Pool{New: func() any { return new([signed.MaxPiece]byte) }}
+
 // readVerified calls use with each piece of file, after it has verified that piece. It reads no more than the signed
 // size from content. The error wraps signed.ErrDamaged if content is wrong, short or unreadable.
 func readVerified(ctx context.Context, file File, content io.Reader, use func(data []byte) error) error {
@@ -113,7 +117,8 @@ func readVerified(ctx context.Context, file File, content io.Reader, use func(da
 		return err
 	}
 
-	buffer := make([]byte, min(file.Size, signed.MaxPiece))
+	buffer := pieceBuffers.Get().(*[signed.MaxPiece]byte)
+	defer pieceBuffers.Put(buffer)
 	for _, piece := range pieces {
 		if err := ctx.Err(); err != nil {
 			return err
