@@ -52,6 +52,31 @@ func TestVoterServesItsOwnSite(t *testing.T) {
 	})
 }
 
+func TestTinyBundleNeedsNoNeighbour(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.addBranch(3).isolate()
+		s.rollOut(v1)
+		s.Equal(len(s.Log.Lines("neighbour=")), 0)
+	})
+}
+
+func TestNeighbourServesATinyBundleThatTheVoterHasLost(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		b := s.addBranch(2)
+		first, second := b.learners[0], b.learners[1]
+		s.do(api.Hold, second)
+		file := s.push(v1)
+		s.wantState(planner.UpToDate, first, s.leader())
+
+		for piece := range store.Cut(file).Pieces {
+			s.flipBit(s.leader().pathOfPiece(piece))
+		}
+		s.do(api.Release, second)
+		s.wantState(planner.UpToDate, second)
+		s.push(v2)
+	})
+}
+
 // seed pushes the large change to the branch's first machine only. The others follow after release is called.
 func (b *branch) seed() (file []byte, release func()) {
 	for _, h := range b.learners[1:] {
