@@ -17,10 +17,15 @@ const (
 	answerTimeout   = 30 * time.Second // for the client to receive one frame
 	stoppingTimeout = time.Second      // replaces answerTimeout while the node stops
 	maxPooledBuffer = 64 << 10         // bytes
+	maxPartBuffer   = 384 << 10        // bytes; room for a part of a bundle, and for what append adds
 )
 
 // frameBuffers saves allocations when a voter sends one change to a thousand learners.
 var frameBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// partBuffers is frameBuffers for a long answer, such as a part of a bundle. It is a separate pool, so that a short
+// answer which its peer does not read holds no large buffer.
+var partBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // request is the server's side of one stream. Each stream carries one request, and its answer as one or more frames.
 // Most requests get one frame. Enroll (a join request) and Follow (a learner's request for the fleet's state) stay
@@ -42,7 +47,11 @@ type request struct {
 // write sends one frame for each payload. It uses a single Write, because each Write costs a TLS record.
 // The method's MaxReply limits the size of answers and pushes, but not of errors.
 func (r *request) write(status wire.Status, payloads ...[]byte) error {
-	buffer := frameBuffers.Get().(*[]byte)
+	pool, maxPooled := &frameBuffers, maxPooledBuffer
+	if len(payloads) == 1 && len(payloads[0]) > maxPooledBuffer {
+		pool, maxPooled = &partBuffers, maxPartBuffer
+	}
+	buffer := pool.Get().(*[]byte)
 	*buffer = (*buffer)[:0]
 	for _, payload := range payloads {
 		if status != wire.StatusError && len(payload) > int(r.method.MaxReply) {
@@ -50,8 +59,8 @@ func (r *request) write(status wire.Status, payloads ...[]byte) error {
 		}
 		*buffer = wire.AppendReply(*buffer, status, payload)
 	}
-	if cap(*buffer) <= maxPooledBuffer { // Let a large buffer be freed instead.
-		defer frameBuffers.Put(buffer)
+	if cap(*buffer) <= maxPooled { // Let a larger buffer be freed instead.
+		defer pool.Put(buffer)
 	}
 
 	r.writing.Lock()
