@@ -1,4 +1,4 @@
-// Package compat checks that this version reads what earlier versions wrote. See docs/reference/compatibility.md.
+// Package compat checks that this version reads what earlier versions wrote. See docs/install/upgrade.md.
 //
 // The nodes run in the simulator, so their addresses, names and dates are the same in every year and on every machine.
 package compat

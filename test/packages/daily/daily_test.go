@@ -1,6 +1,6 @@
 //go:build linux && packages
 
-// Package daily does what docs/fleet/daily-work.md describes: from a workstation, over ssh, on Debian machines.
+// Package daily does what docs/fleet/monitoring.md describes: from a workstation, over ssh, on Debian machines.
 package daily
 
 import (

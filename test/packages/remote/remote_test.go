@@ -1,6 +1,6 @@
 //go:build linux && packages
 
-// Package remote does what docs/fleet/remote.md describes: it manages Debian machines in other people's networks.
+// Package remote does what docs/fleet/networks.md describes: it manages Debian machines in other people's networks.
 // Discovery is off, and the operator works on a workstation, over ssh.
 //
 //	the internet   host1  the voter, also known as fleet.example.net
