@@ -3,7 +3,6 @@ package fleet
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"pace-node/internal/format/identity"
@@ -136,15 +135,6 @@ func (e *AuditEntry) weight() int {
 	return total
 }
 
-// unlisted returns the machines that e does not have yet.
-func (e *AuditEntry) unlisted(machines []AuditMachine) []AuditMachine {
-	listed := make(map[AuditMachine]bool, len(e.Machines))
-	for _, m := range e.Machines {
-		listed[m] = true
-	}
-	return slices.DeleteFunc(slices.Clone(machines), func(m AuditMachine) bool { return listed[m] })
-}
-
 // Audit logs an action that changes nothing else.
 type Audit struct {
 	What    string `json:"what"`
@@ -194,7 +184,14 @@ func (c AuditMany) apply(tx *transaction) *refusal {
 // Audited reports whether the log already has an action's entry, with all of its machines. The action needs a Group.
 func (v *View) Audited(action AuditMany) bool {
 	entry := v.findGroup(action.What, action.Group, fit(action.Detail, MaxAuditText))
-	return entry != nil && len(entry.unlisted(auditMachinesOf(action.Machines))) == 0
+	if entry == nil {
+		return false
+	}
+	unlisted := setOfMachines(auditMachinesOf(action.Machines))
+	for _, m := range entry.Machines {
+		delete(unlisted, m)
+	}
+	return len(unlisted) == 0
 }
 
 func auditMachinesOf(ids []string) (machines []AuditMachine) {
@@ -252,15 +249,24 @@ func (tx *transaction) auditMachines(what, group, detail string, machines ...Aud
 	if group != "" {
 		earlier = tx.findGroup(what, group, text)
 	} else {
-		earlier = tx.findRecent(what, text, machines)
+		earlier = tx.findRecent(what, text)
 	}
+	var listed map[AuditMachine]bool // stays nil for a new entry
 	if earlier != nil {
-		entry = *earlier
-		machines = earlier.unlisted(machines)
-		tx.auditLog.delete(atRevision(earlier.Revision))
+		list, set := tx.takeMachines(earlier)
+		unlisted := without(machines, func(m AuditMachine) bool { return set[m] })
+
+		// Without a group, a machine that appears a second time begins a new command.
+		if group != "" || len(unlisted) == len(machines) {
+			entry = *earlier
+			entry.Machines = list
+			listed = set
+			machines = unlisted
+			tx.auditLog.delete(atRevision(earlier.Revision))
+		}
 	}
 
-	entry.Machines = slices.Concat(entry.Machines, machines)
+	entry.Machines = append(entry.Machines, machines...)
 	entry.Count = len(entry.Machines)
 	entry.Added = len(machines)
 	entry.Subject = ""
@@ -268,6 +274,14 @@ func (tx *transaction) auditMachines(what, group, detail string, machines ...Aud
 		entry.Subject = entry.Machines[0].ID
 	}
 	tx.appendAudit(entry)
+
+	tx.auditTail = nil
+	if listed != nil {
+		for _, m := range machines {
+			listed[m] = true
+		}
+		tx.auditTail = &auditTail{entry: tx.auditLog.get(atRevision(tx.Revision())), listed: listed}
+	}
 	tx.limitAuditWeight()
 }
 
@@ -294,9 +308,9 @@ func (v *View) findGroup(what, group, text string) *AuditEntry {
 	return nil
 }
 
-// findRecent returns the entry that the current command continues, or nil. Only the newest entry with a sender counts.
-// The command continues that entry if it is the same action by the same sender, a moment later, on other machines.
-func (tx *transaction) findRecent(what, text string, machines []AuditMachine) *AuditEntry {
+// findRecent returns the entry that the current command may continue, or nil. Only the newest entry with a sender
+// counts. The command must be the same action by the same sender, a moment later.
+func (tx *transaction) findRecent(what, text string) *AuditEntry {
 	for entry := range tx.auditLog.backward() {
 		if entry.By == "" { // The leader has added it by itself, such as for a failed script.
 			continue
@@ -309,9 +323,6 @@ func (tx *transaction) findRecent(what, text string, machines []AuditMachine) *A
 		}
 		if !entry.continues(what, "", text) {
 			return nil
-		}
-		if len(entry.unlisted(machines)) < len(machines) {
-			return nil // A machine appears a second time, so this is a new command.
 		}
 		return entry
 	}

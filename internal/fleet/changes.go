@@ -182,6 +182,12 @@ func (v *View) Has(m *Member, c Change) bool {
 // request adds c to m's pending changes, in place of those that c replaces. It does nothing without a rollout:
 // before the first push there is nothing to apply, and learners hold no rollout.
 func (tx *transaction) request(m *Member, c Change) {
+	m.Deployment.Pending = slices.Clone(m.Deployment.Pending)
+	tx.requestInPlace(m, c)
+}
+
+// requestInPlace is request for a member whose list of pending changes is not shared with a view.
+func (tx *transaction) requestInPlace(m *Member, c Change) {
 	r := tx.editRollout()
 	if r == nil {
 		return
@@ -192,11 +198,16 @@ func (tx *transaction) request(m *Member, c Change) {
 		r.Skips = without(r.Skips, func(skip Skip) bool { return skip.Change == c })
 	}
 
-	pending := append(without(m.Deployment.Pending, c.replaces), c)
+	pending := append(slices.DeleteFunc(m.Deployment.Pending, c.replaces), c)
 
 	// If too many label changes are pending, forget the oldest removal of a label, or else the oldest change.
 	isLabel := func(c Change) bool { return c.Kind == OfLabel }
-	labels := len(pending) - len(without(pending, isLabel))
+	labels := 0
+	for _, change := range pending {
+		if isLabel(change) {
+			labels++
+		}
+	}
 	if labels > maxPendingLabels {
 		isRemoval := func(c Change) bool { return isLabel(c) && c.Value == "" }
 		oldest := max(slices.IndexFunc(pending, isRemoval), 0) // pending is sorted oldest first.

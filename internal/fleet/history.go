@@ -64,7 +64,7 @@ func (v *View) NeededPushes() map[int]Need {
 			raise(push.Number, NeededLater)
 		}
 	}
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		// A machine that has begun a push refuses older pushes, as long as the begun push selects it.
 		// The leader needs the begun push's selector to predict that.
 		for _, begun := range m.Deployment.Begun {
@@ -73,7 +73,7 @@ func (v *View) NeededPushes() map[int]Need {
 		raise(m.Deployment.Previous, NeededLater)
 		raise(m.Deployment.Push, NeededNow)
 		raise(m.Deployment.AttemptPush, NeededNow)
-		if target := r.NewestFor(&m); target != nil {
+		if target := r.NewestFor(m); target != nil {
 			raise(target.Number, NeededTarget)
 		}
 	}

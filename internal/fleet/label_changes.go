@@ -37,11 +37,8 @@ type LabelChange struct {
 	// keepLabelChange sets these two.
 	Machines []string `json:"machines,omitempty"` // the ids of the machines that still need it, sorted
 	Size     int      `json:"size,omitempty"`     // at least the bytes that it takes in a snapshot
-}
 
-func (c *LabelChange) isFor(id string) bool {
-	_, found := slices.BinarySearch(c.Machines, id)
-	return found
+	number int // rises from the oldest change to the newest; only for View.labelNeeds
 }
 
 // fits reports whether c is within the limits that Restore enforces when it reads a snapshot of the state.
@@ -58,24 +55,15 @@ func (v *View) HasSignatures() bool {
 	return v.data.Rollout != nil || len(v.data.Signers)+len(v.data.Secrets)+len(v.data.LabelChanges) > 0
 }
 
-// LabelChanges returns the signed changes that a machine needs, oldest first.
-func (v *View) LabelChanges(id string) (changes []*LabelChange) {
-	for _, labelChange := range v.data.LabelChanges {
-		if labelChange.isFor(id) {
-			changes = append(changes, labelChange)
-		}
-	}
-	return changes
-}
-
 // LabelSerial returns the highest serial among the signed changes for these machines, or 0.
 // It ignores serials that are far in the future at the Unix time now, because one of those would hide all others.
 func (v *View) LabelSerial(ids []string, now int64) (serial int64) {
 	latestClock := now + int64(terms.MaxClockSkew.Seconds()) // An earlier leader's clock may have been this far ahead.
-	for _, labelChange := range v.data.LabelChanges {
-		isHigher := labelChange.Serial > serial && !terms.InFuture(labelChange.Serial, latestClock)
-		if isHigher && slices.ContainsFunc(ids, labelChange.isFor) {
-			serial = labelChange.Serial
+	for _, id := range ids {
+		for _, labelChange := range v.LabelChanges(id) {
+			if !terms.InFuture(labelChange.Serial, latestClock) {
+				serial = max(serial, labelChange.Serial)
+			}
 		}
 	}
 	return serial
@@ -105,19 +93,20 @@ func (tx *transaction) keepLabelChange(signed *LabelChange, ids []string) {
 		return
 	}
 
-	tx.data.LabelChanges = append(slices.Clip(tx.data.LabelChanges), &added)
+	tx.appendLabelChange(&added)
 	tx.dropObsoleteChanges(added.Machines...)
 	tx.result.Changed |= ChangedOther
 
 	// Keep as many of the newest changes as the limits allow.
 	size := 0
+	tooOld := map[*LabelChange][]string{}
 	for i, labelChange := range slices.Backward(tx.data.LabelChanges) {
 		size += labelChange.Size
 		if size > maxLabelChangeBytes || len(tx.data.LabelChanges)-i > maxLabelChanges {
-			tx.data.LabelChanges = tx.data.LabelChanges[i+1:]
-			break
+			tooOld[labelChange] = labelChange.Machines
 		}
 	}
+	tx.takeOutOfChanges(tooOld)
 }
 
 // dropObsoleteChanges takes machines out of the changes that they no longer need, and drops those that nobody needs.
@@ -128,23 +117,7 @@ func (tx *transaction) dropObsoleteChanges(ids ...string) {
 			obsoleteFor[labelChange] = append(obsoleteFor[labelChange], id)
 		}
 	}
-	if len(obsoleteFor) == 0 {
-		return
-	}
-
-	var kept []*LabelChange
-	for _, labelChange := range tx.data.LabelChanges {
-		if gone := obsoleteFor[labelChange]; len(gone) > 0 {
-			labelChange = new(*labelChange)
-			labelChange.Machines = slices.DeleteFunc(slices.Clone(labelChange.Machines), func(id string) bool {
-				return slices.Contains(gone, id)
-			})
-		}
-		if len(labelChange.Machines) > 0 {
-			kept = append(kept, labelChange)
-		}
-	}
-	tx.data.LabelChanges = kept
+	tx.takeOutOfChanges(obsoleteFor)
 }
 
 // obsoleteChanges returns the changes that a machine does not need. It needs the last change of each label.

@@ -59,6 +59,7 @@ func TestOldestLabelChangesMakeRoom(t *testing.T) {
 	s := newFleet(t, RoleLearner)
 	large := &LabelChange{Signed: "old", Machines: []string{id(0)}, Writes: []string{"a"}, Size: maxLabelChangeBytes}
 	s.view.data.LabelChanges = []*LabelChange{large}
+	s.view.indexLabelChanges()
 
 	must(t, s, signedLabel("role=db", id(1)))
 	equal(t, slices.Concat(keptFor(s, 0), keptFor(s, 1)), []string{"role=db"})
@@ -71,5 +72,6 @@ func TestLabelFromTheFutureHidesNoOtherSerial(t *testing.T) {
 	s.view.data.LabelChanges = []*LabelChange{
 		{Machines: []string{id(1)}, Serial: now + 86400}, {Machines: []string{id(1)}, Serial: now + 1},
 	}
+	s.view.indexLabelChanges()
 	equal(t, s.View().LabelSerial([]string{id(1)}, now), int64(now+1))
 }

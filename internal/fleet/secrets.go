@@ -127,7 +127,7 @@ func (v *View) UnusedSecrets() (names []string) {
 }
 
 func (v *View) anyMemberGets(secret *Secret) bool {
-	for m := range v.Members() {
+	for m := range v.ReadMembers() {
 		if secret.Selects(m.ID, m.Labels) {
 			return true
 		}
@@ -275,19 +275,20 @@ func (tx *transaction) putSecret(old, secret Secret, now bool) {
 }
 
 // noteSecrets records which secrets m has gained or lost, for example by joining or through new labels.
-// before names the secrets that m got until now. On a learner, the state lists no secrets, so this does nothing.
+// before is the result of SecretsFor until now. On a learner, the state lists no secrets, so this does nothing.
 func (tx *transaction) noteSecrets(m *Member, before []string) {
+	m.Deployment.Pending = slices.Clone(m.Deployment.Pending) // One copy serves for all secrets.
 	for _, secret := range tx.data.Secrets {
 		gets := secret.Selects(m.ID, m.Labels)
-		had := slices.Contains(before, secret.Name)
+		_, had := slices.BinarySearch(before, secret.Name)
 		if gets == had {
 			continue
 		}
 
 		m.Deployment.SecretsChanged = tx.Revision()
-		m.withdraw(secret.isAbout)
+		m.Deployment.Pending = slices.DeleteFunc(m.Deployment.Pending, secret.isAbout)
 		if gets && m.Deployment.Attempt != 0 { // Before its first attempt, all of its secrets count as pending anyway.
-			tx.request(m, secret.Change())
+			tx.requestInPlace(m, secret.Change())
 		}
 	}
 }
