@@ -56,6 +56,7 @@ type stages struct {
 	members       map[int]*fleet.Stages   // by place.order
 	barriers      map[barrierKey]*barrier // nil for a change that may go to all stages
 	basisBarriers map[barrierKey]*barrier // the same from a Basis; read-only
+	lackingEarly  map[fleet.Change][]int  // see Plan.earlyMachinesLacking
 }
 
 // placeOf returns the place of m, whose newest push may be nil.

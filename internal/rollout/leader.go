@@ -14,11 +14,10 @@ import (
 )
 
 const (
-	// A step looks at every machine, so one step should handle a whole burst of events. But each wave waits for several
-	// steps. So the least time between two steps grows with the fleet.
-	stepGapPerMachine = 200 * time.Microsecond
+	// The least time between two steps grows with the fleet, because a step looks at every machine. So steps take a
+	// constant share of a core while events keep coming, and a small fleet's waves still follow each other quickly.
+	stepGapPerMachine = 50 * time.Microsecond
 	minStepGap        = 5 * time.Millisecond
-	maxStepGap        = 25 * time.Millisecond
 	// Without events, a step follows after busyTick while machines are working, and otherwise after idleTick.
 	busyTick = time.Second
 	idleTick = 15 * time.Second
@@ -95,7 +94,7 @@ func (s *Service) Lead(ctx context.Context) {
 		}
 		wasBusy = busy
 
-		stepGap := min(max(time.Duration(l.node.View().Len())*stepGapPerMachine, minStepGap), maxStepGap)
+		stepGap := max(time.Duration(l.node.View().Len())*stepGapPerMachine, minStepGap)
 
 		// Before the first push, an idle leader needs no tick, because Service.Changed wakes it for that push.
 		var tick <-chan time.Time

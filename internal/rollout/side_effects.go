@@ -65,7 +65,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.LockoutUntested && !reported.LockoutTestBrokeOff, key{kind: api.LockoutUntested})
 		add(reported.LockoutTestBrokeOff, key{kind: api.LockoutTestBrokeOff})
 	}
-	for m := range v.ReadMembers() {
+	for m := range question.Candidates(v) {
 		for _, kind := range s.helperEffects(m, question) {
 			names[key{kind: kind}] = append(names[key{kind: kind}], v.NameOf(m.ID))
 		}
@@ -97,7 +97,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 // Only an apply command and a label ask the helper for a new answer.
 func (s *Service) helperEffects(m *fleet.Member, question planner.Question) (kinds []api.SideEffectKind) {
 	asksHelper := question.Apply != 0 || len(question.Labels) > 0
-	if !asksHelper || !question.MayConcern(m.ID) {
+	if !asksHelper {
 		return nil
 	}
 
@@ -116,8 +116,8 @@ func countAnswers(v *fleet.View, question planner.Question) (counts []api.Answer
 		return nil
 	}
 	byVoter := map[string]api.AnswerCount{}
-	for m := range v.ReadMembers() {
-		if !question.WasAnswered(m) || !question.MayConcern(m.ID) {
+	for m := range question.Candidates(v) {
+		if !question.WasAnswered(m) {
 			continue
 		}
 		count := byVoter[m.Provision.Answer.Voter]
