@@ -53,28 +53,42 @@ func (d Departure) EmptiedGroups(f *FleetStatus, members []MemberStatus, name fu
 		return display.Argument(word)
 	}
 
+	// emptied has, for each order, the words for each earlier stage that has no machine after d.
+	orders := ordersOf(f)
+	emptied := make([]map[int]string, len(orders))
 	remaining := d.appliedTo(members)
+	for i, order := range orders {
+		emptied[i] = map[int]string{}
+		for stage, stays := range byStage(order, remaining) {
+			if len(stays) == 0 {
+				emptied[i][stage] = strings.Join(slicesx.Map(order[stage].Only, describeWord), " ")
+			}
+		}
+	}
+
 	return slicesx.Map(d.LastOfTheirGroups(f, members), func(m MemberStatus) string {
 		effect := "Later stages may then get changes that this group has not passed, also those that wait now."
-		if stage := emptiedStage(f, m.Record(), remaining); stage != nil {
-			effect = "The stage " + strings.Join(slicesx.Map(stage, describeWord), " ") + " is then empty. " +
-				"Each push and secret waits there until you add a machine, or run the --skip that it prints."
+		for i, order := range orders {
+			if stage, isEmptied := emptied[i][order.StageOf(m.Record())]; isEmptied {
+				effect = "The stage " + stage + " is then empty. " +
+					"Each push and secret waits there until you add a machine, or run the --skip that it prints."
+				break
+			}
 		}
 		return fmt.Sprintf("Without %s, an earlier stage has no machine of the group %q. %s",
 			name(m), m.Record().Group(), effect)
 	})
 }
 
-// emptiedStage returns the selector of an earlier stage that has m, but none of the remaining machines, or nil.
-func emptiedStage(f *FleetStatus, m *fleet.Member, remaining []*fleet.Member) fleet.Selector {
-	for _, order := range ordersOf(f) {
-		stage := order.StageOf(m)
-		isInStage := func(other *fleet.Member) bool { return order.StageOf(other) == stage }
-		if stage < len(order) && !slices.ContainsFunc(remaining, isInStage) {
-			return order[stage].Only
+// byStage returns the members of each stage of an order, except the last stage.
+func byStage(order fleet.Order, members []*fleet.Member) [][]*fleet.Member {
+	stages := make([][]*fleet.Member, len(order))
+	for _, m := range members {
+		if stage := order.StageOf(m); stage < len(order) {
+			stages[stage] = append(stages[stage], m)
 		}
 	}
-	return nil
+	return stages
 }
 
 // LastOfTheirGroups returns one of d's machines for each group of an earlier stage that d leaves without a machine.
@@ -85,9 +99,9 @@ func (d Departure) LastOfTheirGroups(f *FleetStatus, members []MemberStatus) []M
 
 	isLast := map[string]bool{}
 	for _, order := range ordersOf(f) {
-		for stage := range order {
-			isInStage := func(m *fleet.Member) bool { return order.StageOf(m) == stage }
-			for _, id := range unmatched(slicesx.Filter(leaving, isInStage), slicesx.Filter(remaining, isInStage)) {
+		stays := byStage(order, remaining)
+		for stage, leaves := range byStage(order, leaving) {
+			for _, id := range unmatched(leaves, stays[stage]) {
 				isLast[id] = true
 			}
 		}
@@ -117,27 +131,34 @@ func (d Departure) appliedTo(members []MemberStatus) []*fleet.Member {
 }
 
 // unmatched returns the id of one leaving machine of each group for which no remaining machine stands in.
+// Any other machine of the group does, and so does the machine itself if it only gets further labels.
 func unmatched(leaving, remaining []*fleet.Member) (ids []string) {
 	examples := map[string]*fleet.Member{}
 	for _, m := range leaving {
 		examples[m.Group()] = m
 	}
-	for _, m := range examples {
-		if !slices.ContainsFunc(remaining, func(other *fleet.Member) bool { return standsIn(other, m) }) {
+	byID := map[string]*fleet.Member{}
+	byGroup := map[string][]string{}
+	for _, m := range remaining {
+		byID[m.ID] = m
+		group := m.Group()
+		byGroup[group] = append(byGroup[group], m.ID)
+	}
+
+	for group, m := range examples {
+		hasOther := slices.ContainsFunc(byGroup[group], func(id string) bool { return id != m.ID })
+		if later := byID[m.ID]; !hasOther && (later == nil || !keepsGroupLabels(later, m)) {
 			ids = append(ids, m.ID)
 		}
 	}
 	return ids
 }
 
-// standsIn reports whether other is in m's group, or is m itself with further labels.
+// keepsGroupLabels reports whether later, which is m after an edit, has all labels that decide m's group.
 // A database that also gets cache=yes is still a database.
-func standsIn(other, m *fleet.Member) bool {
-	if other.ID != m.ID {
-		return other.Group() == m.Group()
-	}
+func keepsGroupLabels(later, m *fleet.Member) bool {
 	for key, value := range m.Labels {
-		if fleet.DecidesGroup(key, value) && other.Labels[key] != value {
+		if fleet.DecidesGroup(key, value) && later.Labels[key] != value {
 			return false
 		}
 	}

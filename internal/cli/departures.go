@@ -25,12 +25,15 @@ func warnOfConfirmedKey(s *session.Session, f *session.Fleet, removed []member) 
 		return
 	}
 
+	isRemoved := map[string]bool{}
+	for _, m := range removed {
+		isRemoved[m.ID] = true
+	}
 	_, all, err := s.SelectMachines(nil)
 	absent := slicesx.Filter(all, func(m member) bool {
-		stays := !slices.ContainsFunc(removed, func(other member) bool { return other.ID == m.ID })
 		// An online machine counts too if it is blocked, which means that a problem of its own keeps it from applying.
 		mayNotFollow := m.Status != api.Online || m.Configuration == planner.Blocked
-		return stays && mayNotFollow
+		return !isRemoved[m.ID] && mayNotFollow
 	})
 	if err == nil && len(absent) == 0 {
 		return

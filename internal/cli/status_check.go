@@ -53,25 +53,14 @@ func checkStatus(s *session.Session, words []string) error {
 	}
 
 	state, summary := checkFleet(f, required)
-	if unmatched := unmatchedLabels(s, words); len(unmatched) > 0 {
+	// A group may be empty on purpose. So such a label changes no state, and stays out of stderr, which cron mails.
+	if unmatched := s.UnmatchedLabels(selector.Split(words...), nil); len(unmatched) > 0 {
 		summary += " (no machine has " + ui.List(unmatched) + ")"
 	}
 	if err := s.UI.Print(f.FleetStatus, func(t *ui.Text) { t.Line("%s", checkLine(state, summary)) }); err != nil {
 		return err
 	}
 	return ui.ExitStatus(state) // This error prints nothing. It only sets the exit status, which is 0 for OK.
-}
-
-// unmatchedLabels returns the labels among words that no machine has, such as the typo in "role=web role=bd".
-// A group may be empty on purpose. So these labels change no state, and stay out of stderr, which cron would mail.
-func unmatchedLabels(s *session.Session, words []string) []string {
-	return slicesx.Filter(selector.Split(words...), func(word string) bool {
-		if selector.KindOf(word) != selector.Label {
-			return false
-		}
-		found, err := s.Summarize(api.MachineQuery{Filters: []string{word}})
-		return err == nil && found.Machines == 0
-	})
 }
 
 // checkStates has the exit status for each verdict.

@@ -78,8 +78,12 @@ func gainOf(key signed.Key, before, after situation) gain {
 	}
 
 	// A machine that enters the limit may still have the secrets of its old labels, for example in a placed file.
+	isEntering := map[string]bool{}
 	for _, m := range g.entering {
-		if old := session.WithID(before.members, m.ID); old.ID != "" {
+		isEntering[m.ID] = true
+	}
+	for _, old := range before.members {
+		if isEntering[old.ID] {
 			reached = append(reached, old)
 		}
 	}
@@ -180,10 +184,16 @@ func (s situation) withEdited(members []session.Member, edit func(*session.Membe
 
 // withJoined returns s with one more learner.
 func (s situation) withJoined(name string, labels map[string]string) situation {
+	s.members = slices.Clone(s.members)
+	s.join(name, labels)
+	return s
+}
+
+// join adds a learner to s.members, which must not be shared.
+func (s *situation) join(name string, labels map[string]string) {
 	joined := session.Member{Name: name, Role: fleet.RoleLearner, Labels: labels}
 	joined.ID = fmt.Sprint("new ", len(s.members)) // No real id has a space.
-	s.members = append(slices.Clone(s.members), joined)
-	return s
+	s.members = append(s.members, joined)
 }
 
 // withOpenInvites returns now with an added learner for each invite that can still be used. The learner has the
@@ -193,9 +203,10 @@ func withOpenInvites(s *session.Session, now situation) (situation, error) {
 	if err != nil {
 		return now, err
 	}
+	now.members = slices.Clone(now.members)
 	for _, invite := range invites.Invites {
 		if invite.IsOpen() {
-			now = now.withJoined(invite.ID, invite.Labels)
+			now.join(invite.ID, invite.Labels)
 		}
 	}
 	return now, nil

@@ -66,11 +66,15 @@ func (d delivery) splitAt(order fleet.Order, stage int) []string {
 		return nil
 	}
 
+	isStuck := map[string]bool{}
+	for _, name := range stuck {
+		isStuck[name] = true
+	}
 	var ahead, behind []string
 	for _, m := range slicesx.Filter(d.recipients, isAvailable) {
 		if f.Push(m.Target).Order.Equal(order) && order.StageOf(m.Record()) > stage {
 			behind = append(behind, f.Name(m))
-		} else if !slices.Contains(stuck, f.Name(m)) {
+		} else if !isStuck[f.Name(m)] {
 			ahead = append(ahead, f.Name(m))
 		}
 	}

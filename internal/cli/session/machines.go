@@ -91,7 +91,12 @@ func (s *Session) FindOrSelf(args []string, facts ...string) (*Fleet, Member, er
 // Pick returns the one member that word refers to. Machines choose their own names, so it is an error if several match.
 // The exception is an exact id of 32 or more characters, which nobody would mean as a name.
 func (s *Session) Pick(word string, members []Member) (Member, error) {
-	found := slicesx.Filter(members, func(m Member) bool { return selector.RefersTo(word, m.ID, m.Name) })
+	var found []Member
+	for i := range members { // A member is too large to copy for each word.
+		if selector.RefersTo(word, members[i].ID, members[i].Name) {
+			found = append(found, members[i])
+		}
+	}
 	const usualID = 32
 	exact := slices.IndexFunc(found, func(m Member) bool { return m.ID == word })
 	if exact >= 0 && len(word) >= usualID {

@@ -168,28 +168,77 @@ func (s *Session) SelectChecked(words []string) ([]Member, error) {
 // unnoticed, because role=web matches.
 // found holds the machines that the caller has already fetched. If one of them has a label, that saves a request.
 func (s *Session) NoteUnmatched(words []string, found []Member) {
-	for _, word := range selector.Split(words...) {
-		key, _, hasValue := strings.Cut(word, "=")
-		hasIt := func(m Member) bool { return Selects([]string{word}, m) }
-		if !hasValue || slices.ContainsFunc(found, hasIt) {
-			continue
-		}
-
-		// Ask for one machine that has the label or fact. Only ListFully can select by facts.
-		list, err := s.ListFully(api.MachineQuery{Filters: []string{word}, First: 1})
-		if err != nil || len(list.Members) > 0 {
-			continue
-		}
-
+	words = selector.Split(words...)
+	unmatched := s.UnmatchedLabels(words, found)
+	for _, word := range words {
+		key, _, _ := strings.Cut(word, "=")
 		switch {
 		case selector.IsFact(word):
-			s.noteUnknownFact(word)
+			if s.isUnmatchedFact(word, found) {
+				s.noteUnknownFact(word)
+			}
+		case !slices.Contains(unmatched, word):
 		case slices.Contains(wire.BuiltInFacts, key):
 			s.UI.Note("no machine has the label %s. For the fact, write %s", word, selector.FactPrefix+word)
 		default:
 			s.UI.Note("no machine has the label %s", word)
 		}
 	}
+}
+
+func (s *Session) isUnmatchedFact(word string, found []Member) bool {
+	if len(found) > 0 && Selects([]string{word}, found[0]) { // Selects sees no facts, so one machine stands for all.
+		return false
+	}
+	list, err := s.ListFully(api.MachineQuery{Filters: []string{word}, First: 1}) // Only ListFully selects by facts.
+	return err == nil && len(list.Members) == 0
+}
+
+// UnmatchedLabels returns the labels among words that no machine has. It leaves out those that it cannot check.
+// found is as for NoteUnmatched.
+func (s *Session) UnmatchedLabels(words []string, found []Member) []string {
+	labels := slicesx.Filter(words, func(word string) bool { return selector.KindOf(word) == selector.Label })
+	if len(labels) == 0 {
+		return nil
+	}
+
+	// Each request makes the node look at all machines. So ask for all values of a key at once, which are alternatives.
+	var unmatched []string
+	for open := withoutLabelsOf(labels, found); len(open) > 0; {
+		key, _, _ := strings.Cut(open[0], "=")
+		asked := slicesx.Filter(open, func(word string) bool { return strings.HasPrefix(word, key+"=") })
+		asked = asked[:min(len(asked), api.MaxNames)]
+		query := api.MachineQuery{Filters: asked, First: api.PartSize}
+		if len(asked) == 1 {
+			query.First = 1
+		}
+		list, err := s.List(query)
+		if err != nil || list.Summary == nil {
+			break
+		}
+
+		// If the list is cut short, ask again for the labels that it lacks.
+		lacking := withoutLabelsOf(asked, list.Members)
+		if len(list.Members) >= list.Summary.Machines || len(lacking) == len(asked) {
+			unmatched = append(unmatched, lacking...)
+			lacking = nil
+		}
+		open = slicesx.Filter(open, func(word string) bool {
+			return !slices.Contains(asked, word) || slices.Contains(lacking, word)
+		})
+	}
+	return slicesx.Filter(labels, func(word string) bool { return slices.Contains(unmatched, word) })
+}
+
+// withoutLabelsOf returns the labels that none of the members has.
+func withoutLabelsOf(labels []string, members []Member) []string {
+	has := map[string]bool{}
+	for i := range members {
+		for key, value := range members[i].Labels {
+			has[key+"="+value] = true
+		}
+	}
+	return slicesx.Filter(labels, func(word string) bool { return !has[word] })
 }
 
 // OnlyNames reports whether a selector has only names and ids, and no label, state or "all".

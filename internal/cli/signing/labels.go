@@ -85,12 +85,13 @@ func (l *LabelSigner) Requests(
 // the part with birch's id also has the name birch.
 func inBatches(change signed.LabelChange, members []session.Member) (batches []signed.LabelChange) {
 	filters := slicesx.Filter(change.Selector, selector.IsFilter)
+	typed := selector.NamesIn(change.Selector)
 	size := 0 // of the last batch's ids and names, in bytes
 	for _, m := range members {
-		names := slicesx.Filter(change.Selector, func(word string) bool {
-			return !selector.IsFilter(word) && selector.RefersTo(word, m.ID, m.Name)
-		})
-		names = names[:min(len(names), 1)] // One word is enough, even if the operator has named m twice.
+		var names []string // One word is enough, even if the operator has named m twice.
+		if word, isNamed := typed.Of(m.ID, m.Name); isNamed {
+			names = []string{word}
+		}
 
 		memberSize := 0 // as JSON
 		for _, word := range append([]string{m.ID}, names...) {

@@ -113,10 +113,11 @@ func candidates(v *fleet.View, query api.MachineQuery) iter.Seq[fleet.Member] {
 	}
 	for _, word := range query.Names {
 		ids = append(ids, v.IDsFor(word)...)
-		// Remove duplicates after each word, so that ids stays small even if all words match the same machines.
-		slices.Sort(ids)
-		ids = slices.Compact(ids)
+		if len(ids) > 2*v.Len() { // Keep ids small even if all words match the same machines.
+			ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+		}
 	}
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
 
 	return func(yield func(fleet.Member) bool) {
 		for _, id := range ids {
