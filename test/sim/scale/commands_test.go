@@ -92,7 +92,7 @@ func (v *voter) pacectl(args ...string) (e exchange) {
 
 	var out strings.Builder
 	env := cli.Env{Host: workstation{}, Node: send, Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out}
-	e.status = cli.Run(ctx, env, append(args, "--state-dir="+v.API().Env.Dir.Path()))
+	e.status = cli.Run(ctx, env, append([]string{"--state-dir=" + v.API().Env.Dir.Path()}, args...))
 	e.output = out.String()
 	return e
 }

@@ -1,0 +1,107 @@
+//go:build unix
+
+package scale
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"pace-node/internal/fleet"
+	"pace-node/test/bundletest"
+	"pace-node/test/madeup"
+)
+
+// typist measures commands on a voter whose learners are only records.
+type typist struct {
+	*voter
+	b     *testing.B
+	words []string // for strings.NewReplacer
+}
+
+// newTypist starts a voter with learners that lack its push.
+func newTypist(b *testing.B, learners int) *typist {
+	t := &typist{voter: startVoter(b, 0, "auto"), b: b}
+	b.Setenv("XDG_CONFIG_HOME", b.TempDir())
+	b.Setenv("HOME", b.TempDir())
+	key := bundletest.NewKey(b)
+	check(b, os.Rename(key.File+".pub", t.API().Env.Dir.Path()+"/trusted-keys"))
+	t.words = []string{"KEY", "--key=" + key.File, "NAMES", strings.Join(madeup.Words("pc-%d", learners), " "),
+		"RACKS", strings.Join(madeup.Words("rack=%d", learners/50), " ")}
+
+	t.run("push KEY --soak=0 " + t.newFolder())
+	check(b, madeup.Add(b.Context(), t.API().Manager, learners))
+	return t
+}
+
+func (t *typist) newFolder() string {
+	folder := bundletest.Folder(t.b, map[string]string{"apply": "#!/bin/sh\n# " + time.Now().String()})
+	check(t.b, os.Chmod(folder+"/apply", 0o700))
+	return folder
+}
+
+func (t *typist) run(line string) {
+	typed := t.pacectl(strings.Fields(strings.NewReplacer(t.words...).Replace(line))...)
+	if strings.Contains(typed.output, "error: ") && !strings.Contains(typed.output, "stopped waiting") {
+		t.b.Errorf("%s: %.1000s", line, typed.output)
+	}
+}
+
+// measure reports the CPU time of pacectl and the voter together.
+func (t *typist) measure(name, line string) {
+	t.b.Run(name, func(b *testing.B) {
+		began := processTime(b)
+		for b.Loop() {
+			t.run(line)
+		}
+		b.ReportMetric((processTime(b)-began).Seconds()*1000/float64(b.N), "cpu-ms")
+	})
+}
+
+func (t *typist) report(state fleet.AttemptState) {
+	check(t.b, madeup.Report(t.b.Context(), t.API().Manager, state))
+}
+
+// BenchmarkGrowth is for profiles of the commands that loop over two things. Each should cost about ten times as much
+// at the second size. Run it with -benchtime=1x. The rows grow-* of test/figures measure all commands, as processes.
+func BenchmarkGrowth(b *testing.B) {
+	for _, count := range []int{500, 5000} {
+		b.Run(fmt.Sprint("machines-", count), func(b *testing.B) {
+			t := newTypist(b, count)
+			t.measure("status-new", "status")
+			t.report(fleet.AttemptApplied)
+			t.measure("check-labels", "status --check RACKS")
+			t.measure("machines-names", "machines NAMES")
+			t.measure("hold", "hold --all")
+			t.measure("hold-names", "hold NAMES --for=1h")
+			t.run("release --all")
+			t.measure("apply", "apply --all --no-wait")
+			t.measure("label-names", "label NAMES a=b KEY --no-wait")
+			t.measure("label-sign", "label --all --sign KEY --no-wait --yes")
+			t.run("push KEY --order=env=staging --yes " + t.newFolder())
+			t.measure("status-stages", "status")
+			t.measure("label-stages", "label env=staging role=x KEY --no-wait --yes")
+			t.report(fleet.AttemptFailed)
+			t.measure("status-failed", "status")
+			t.measure("remove", "remove learner --yes")
+		})
+	}
+
+	for _, count := range []int{25, 250} {
+		b.Run(fmt.Sprint("secrets-", count), func(b *testing.B) {
+			t := newTypist(b, 0)
+			for i := range count {
+				secret := fleet.Secret{Name: fmt.Sprint("s", i), To: []string{"env=prod"}, Serial: 1}
+				secret.Digest = fmt.Sprintf("%064x", i)
+				_, err := t.Propose(b.Context(), fleet.Command{Payload: fleet.SetSecret{Secret: secret}})
+				check(b, err)
+			}
+			check(b, madeup.Add(b.Context(), t.API().Manager, 500))
+			t.measure("status-secrets", "status")
+			t.report(fleet.AttemptApplied)
+			t.measure("label-secrets", "label env=staging env=prod KEY --no-wait --yes")
+		})
+	}
+}
