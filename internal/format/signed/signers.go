@@ -17,8 +17,8 @@ import (
 // SignersNamespace is for a SignerList.
 const SignersNamespace Namespace = "pace-signers"
 
-// MaxSigners limits SignerList.Keys. A machine compares the keys pair by pair before it knows whether it trusts the
-// list. Without a limit, a forged list could keep the machine busy.
+// MaxSigners limits SignerList.Keys. A machine reads all keys before it knows whether it trusts the list.
+// Without a limit, a forged list could keep the machine busy.
 const MaxSigners = 100
 
 // SignerList is one version of the list of keys that may sign for a fleet.
@@ -57,14 +57,16 @@ func ParseSignerList(signed string) (list SignerList, err error) {
 		return SignerList{}, fmt.Errorf("it must have a key without a limit, and at most %d keys", MaxSigners)
 	}
 	badKey := errors.New("it has a key that is empty, repeated or removed")
-	for i, key := range list.Keys {
+	seen := map[string]bool{}
+	for _, key := range list.Keys {
 		if key.PublicKey == nil {
 			return SignerList{}, badKey
 		}
-		isRepeated := IndexKey(list.Keys[:i], key.Fingerprint()) >= 0
-		if isRepeated || list.Removes(key.Fingerprint()) {
+		fingerprint := key.Fingerprint()
+		if seen[fingerprint] || list.Removes(fingerprint) {
 			return SignerList{}, badKey
 		}
+		seen[fingerprint] = true
 	}
 	for fingerprint := range list.Removed {
 		if !ValidFingerprint(fingerprint) {
@@ -124,9 +126,12 @@ func (l SignerList) checkAfter(previous SignerList) error {
 		return fmt.Errorf("it was signed with %s, which is a limited key", l.Signer)
 	}
 
+	positions := map[string]int{} // in l.Keys, by fingerprint
+	for at, key := range l.Keys {
+		positions[key.Fingerprint()] = at
+	}
 	for _, key := range previous.Keys {
-		at := IndexKey(l.Keys, key.Fingerprint())
-		stays := at >= 0
+		at, stays := positions[key.Fingerprint()]
 		switch {
 		case !stays && !l.Removes(key.Fingerprint()):
 			// Machines would still trust the key, although operators no longer see it in the list.
