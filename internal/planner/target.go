@@ -54,9 +54,9 @@ func (p *Plan) chooseTarget(m *machine) {
 	nothingNewToTry := p.hasNothingNewToTry(m, push)
 	var changes []fleet.Change
 	for _, c := range m.pending {
-		optional := p.canDoWithout(m, c)
-		triesWithout := optional && nothingNewToTry
 		omitted := p.omissionOf(c, m, push)
+		optional := omitted.hasCause() && p.canDoWithout(m, c) // It reads all of m.pending, so ask only if it matters.
+		triesWithout := optional && nothingNewToTry
 
 		// m may carry a stopped change that it has already tried, because that risks no other machine.
 		// But if every change that is not stopped has failed on m too, m tries without each optional stopped change.
