@@ -38,6 +38,17 @@ func Add(ctx context.Context, voter *membership.Manager, count int) error {
 	return nil
 }
 
+// AddSecrets adds the secrets s0, s1 and so on, for env=prod. The voter lacks their values.
+func AddSecrets(ctx context.Context, voter *membership.Manager, count int) error {
+	for i, name := range Words("s%d", count) {
+		secret := fleet.Secret{Name: name, To: []string{"env=prod"}, Serial: 1, Digest: fmt.Sprintf("%064x", i)}
+		if _, err := voter.Propose(ctx, fleet.Command{Payload: fleet.SetSecret{Secret: secret}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Report gives each learner an attempt with all that it lacks, which ends in this state.
 // Each learner needs a push, and the rollout must not be paused.
 func Report(ctx context.Context, voter *membership.Manager, state fleet.AttemptState) error {

@@ -92,16 +92,23 @@ func BenchmarkGrowth(b *testing.B) {
 	for _, count := range []int{25, 250} {
 		b.Run(fmt.Sprint("secrets-", count), func(b *testing.B) {
 			t := newTypist(b, 0)
-			for i := range count {
-				secret := fleet.Secret{Name: fmt.Sprint("s", i), To: []string{"env=prod"}, Serial: 1}
-				secret.Digest = fmt.Sprintf("%064x", i)
-				_, err := t.Propose(b.Context(), fleet.Command{Payload: fleet.SetSecret{Secret: secret}})
-				check(b, err)
-			}
+			check(b, madeup.AddSecrets(b.Context(), t.API().Manager, count))
 			check(b, madeup.Add(b.Context(), t.API().Manager, 500))
 			t.measure("status-secrets", "status")
 			t.report(fleet.AttemptApplied)
 			t.measure("label-secrets", "label env=staging env=prod KEY --no-wait --yes")
 		})
+	}
+}
+
+// One answer lists only the first machines, so a label may be missing from it although some machine has it.
+func TestOnlyLabelsThatNoMachineHasAreNamed(t *testing.T) {
+	v := startVoter(t, 0, "never")
+	check(t, madeup.Add(t.Context(), v.API().Manager, 450))
+
+	roles := madeup.Words("role=r%d", 46) // The fleet has 45.
+	got := v.pacectl(append([]string{"status", "--check", "env=prod", "env=test"}, roles...)...).output
+	if !strings.Contains(got, "env=test") || !strings.Contains(got, "role=r45") || strings.Count(got, "=") != 2 {
+		t.Errorf("the check must name env=test and role=r45, and no other label: %s", got)
 	}
 }
