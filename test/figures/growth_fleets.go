@@ -53,8 +53,8 @@ func growthOfMachines() growth {
 		size = max(size, 10)
 		f.addRecords(size)
 		f.words["NAMES"] = madeup.Words("pc-%d", size)
-		f.words["RACKS"] = madeup.Words("rack=%d", size/10)
-		f.words["ID"], f.words["OLD"], f.words["NEW"] = f.id("pc-1"), f.id("pc-2"), f.id("pc-3")
+		f.words["RACKS"] = madeup.Words("rack=%d", 1+size/26)
+		f.words["ID"], f.words["OLD"] = f.id("pc-1"), f.id("pc-2")
 	}
 	return fleetGrowth("machines", 500, prepare,
 		reads("status-new", "status"),
@@ -114,7 +114,10 @@ func growthOfMachines() growth {
 		reads("status-failed", "status"),
 		reads("rollout-failed", "rollout"),
 		first("rollout pause"),
-		once("rollback", "rollback KEY --yes", 1),
+		step{do: func(f *fleetMeter) { // Only a machine that has just joined can replace another.
+			f.r.node(f.leader.Host, "birch").Start().Join(f.leader)
+			f.words["NEW"] = f.id("birch")
+		}},
 		once("replace", "replace OLD NEW KEY --no-wait --yes"),
 		signIn,
 		once("page-remove", `/api/actions/remove {"id":" ID "}`),
@@ -128,7 +131,7 @@ func growthOfNodes() growth {
 		size = max(size, 4)
 		f.words["COUNT"] = []string{strconv.Itoa(size)}
 		host := f.leader.Host
-		crowd := lab.Command(f.r.compileCrowd(), "-dir", host.Dir, "-seed", f.leader.Endpoint,
+		crowd := lab.Command(f.r.compileOnce("crowd", f.r.compileCrowd), "-dir", host.Dir, "-seed", f.leader.Endpoint,
 			"-trust", f.leader.Dir+"/trusted-keys", "-count", strconv.Itoa(size))
 		crowd.Stderr = os.Stderr
 		host.Background(crowd)
@@ -158,6 +161,8 @@ func growthOfNodes() growth {
 		once("push", "push SITE KEY --soak=0"),
 		editSite,
 		once("diff", "diff SITE KEY", 3),
+		first("push SITE KEY --soak=0"),
+		once("rollback", "rollback KEY --yes"),
 		once("run", "run --all KEY -- true"),
 		once("run-batches", "run --all --batch=5 KEY -- true"),
 		once("apply", "apply --all"),
@@ -175,17 +180,13 @@ func growthOfNodes() growth {
 
 func growthOfSecrets() growth {
 	prepare := func(f *fleetMeter, size int) {
-		f.send("rollout pause")
-		for i := range size {
-			f.send(fmt.Sprintf("secret set s%d --to=env=prod KEY --yes", i), 1)
-		}
-		f.send("rollout resume")
+		f.editRecords(fmt.Sprint("-secrets=", size)) // Real ones would take a second each.
 		f.addRecords(f.r.size(otherMachines, 4))
-		f.send("rollout pause")
 	}
 	return fleetGrowth("secrets", 25, prepare,
 		reads("status-new", "status"),
-		first("rollout resume"), records("-succeed"), first("rollout pause"),
+		reads("list-new", "secret list"),
+		records("-succeed"), first("rollout pause"),
 		reads("status", "status"),
 		reads("list", "secret list"),
 		reads("show", "show pc-1"),
@@ -194,7 +195,6 @@ func growthOfSecrets() growth {
 		once("label", "label env=staging env=prod KEY --no-wait --yes"),
 		reads("status-pending", "status"),
 		reads("machines-pending", "machines"),
-		once("backup", "backup BACKUP"),
 	)
 }
 
@@ -206,7 +206,7 @@ func growthOfPushes() growth {
 			f.send(fmt.Sprintf("push SITE KEY --only=pc-%d --only=role=r%[1]d --yes", i), 1)
 		}
 	}
-	return fleetGrowth("pushes", 5, prepare,
+	return fleetGrowth("pushes", 2, prepare,
 		reads("status", "status"),
 		reads("machines", "machines"),
 		reads("history", "history"),

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"pace-node/test/lab"
@@ -190,29 +191,38 @@ func (f *fleetMeter) id(name string) []string {
 func (f *fleetMeter) editRecords(flag string) {
 	n := f.leader
 	n.Stop()
-	n.Host.Run(slices.Concat([]string{f.r.recordsProgram(), flag, "--", "--state-dir=" + n.Dir, "--name=" + n.Name,
-		"--admin-listen="}, n.Flags)...)
+	program := f.r.compileOnce("records", f.r.compileRecords)
+	voterFlags := append([]string{"--state-dir=" + n.Dir, "--name=" + n.Name, "--admin-listen="}, n.Flags...)
+	n.Host.Run(append([]string{program, flag, "--"}, voterFlags...)...)
 	n.Start().Retry("approve", "--list") // Only a leader answers.
 	f.token = ""
 }
 
-// recordsPrograms has the program's bytes for each checkout, because each link takes seconds.
-var recordsPrograms sync.Map
+// compileRecords builds test/figures/records of this source with the packages of r's checkout.
+func (r *run) compileRecords() string {
+	files := overlay{}
+	for _, name := range []string{"test/figures/records/main.go", "test/madeup/madeup.go"} {
+		files[filepath.Join(r.dir, name)] = lab.Source(name)
+	}
+	return r.compile(files, "./test/figures/records", "build")
+}
 
-// recordsProgram builds this checkout's test/figures/records with the packages of r's checkout.
-func (r *run) recordsProgram() string {
-	if _, isBuilt := recordsPrograms.Load(r.dir); !isBuilt {
-		files := overlay{}
-		for _, name := range []string{"test/figures/records/main.go", "test/madeup/madeup.go"} {
-			files[filepath.Join(r.dir, name)] = lab.Source(name)
-		}
-		built, err := os.ReadFile(r.compile(files, "./test/figures/records", "build"))
+// compiled has the bytes of programs, by checkout and name.
+var compiled sync.Map
+
+// compileOnce returns a copy of the program that compile builds. Each link takes seconds.
+func (r *run) compileOnce(name string, compile func() string) string {
+	key := [2]string{r.dir, name}
+	if _, isBuilt := compiled.Load(key); !isBuilt {
+		built, err := os.ReadFile(compile())
 		lab.Check(r, err)
-		recordsPrograms.Store(r.dir, built)
+		compiled.Store(key, built)
 	}
 
-	built, _ := recordsPrograms.Load(r.dir)
-	program := lab.TempDir(r) + "/records"
+	built, _ := compiled.Load(key)
+	program := filepath.Join(lab.TempDir(r), name)
+	syscall.ForkLock.RLock() // A process that inherited the open file would keep the program from starting.
+	defer syscall.ForkLock.RUnlock()
 	lab.Check(r, os.WriteFile(program, built.([]byte), 0o700))
 	return program
 }

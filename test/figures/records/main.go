@@ -19,6 +19,7 @@ import (
 
 func main() {
 	add := flag.Int("add", 0, "add `N` learners")
+	secrets := flag.Int("secrets", 0, "add `N` secrets")
 	succeed := flag.Bool("succeed", false, "let each learner apply what it lacks")
 	fail := flag.Bool("fail", false, "let each learner fail with what it lacks")
 	flag.Parse()
@@ -40,6 +41,7 @@ func main() {
 			break
 		}
 	}
+	check(madeup.AddSecrets(ctx, voter, *secrets))
 	check(madeup.Add(ctx, voter, *add))
 	if *succeed {
 		check(madeup.Report(ctx, voter, fleet.AttemptApplied))
