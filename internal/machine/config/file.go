@@ -74,7 +74,7 @@ func CheckPlain(node *yaml.Node) error {
 		return errors.New("expected a plain value, not a list, mapping or alias")
 	case node.Tag == "!!null":
 		return errors.New(`the value is missing; write "" for an empty one, ` +
-			"and put a text in quotes if it starts with #, or is ~ or null")
+			"and put a text in quotes if it starts with # or &, or is ~ or null")
 	}
 	return nil
 }

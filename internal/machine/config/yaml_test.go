@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"go.yaml.in/yaml/v3"
 )
 
 func inUTF16(text string) string {
@@ -39,11 +41,9 @@ func TestYAMLThatDiffersFromWhatWasTypedIsRefusedWithItsLineAndCause(t *testing.
 		{"a: &a ! b", 1, "!"},
 		{"a: !secret b", 1, "!"},
 		{"a:\n  ! b", 2, "!"},
-		{"password: &x7 b", 1, "&"},
 		{`a: & "C:/x.exe"`, 1, "&"},
 		{"a: [*.iso]", 1, "*"},
 		{"a: b\nc: *star", 2, "*"},
-		{"a: Room #5", 1, "#"},
 		{`a: echo "a # b" >/c`, 1, "#"},
 		{`a: sed -i 's/x  #y//' /c`, 1, "#"},
 		{"a:\n- b\n  - c", 2, "indented"},
@@ -92,6 +92,14 @@ func TestYAMLThatDiffersFromWhatWasTypedIsRefusedWithItsLineAndCause(t *testing.
 	}
 }
 
+// valueOf returns a text, or the first item of a list.
+func valueOf(node *yaml.Node) string {
+	if node.Kind == yaml.SequenceNode {
+		return node.Content[0].Value
+	}
+	return node.Value
+}
+
 func TestDeliberateYAMLStillWorks(t *testing.T) {
 	for text, want := range map[string]string{
 		`a: "a\nb"`:               "a\nb",
@@ -119,11 +127,19 @@ func TestDeliberateYAMLStillWorks(t *testing.T) {
 		"a: Bob's # it's his":     "Bob's",
 		`a: echo "b" # say "b"`:   `echo "b"`,
 		"a: b\n  - c":             "b - c",
+		"a: b #1":                 "b",
+		"a: 30s #60s":             "30s",
+		"a:\n- ntp1 #1":           "ntp1",
+		"a: b #facade":            "b",
+		"a: the '90s # it's old":  "the '90s",
+		"a: &common b":            "b",
+		"a:\n- tar cf\n  - .":     "tar cf - .",
+		"a: !!str\nb1: c":         "",
 		"a: b\n---":               "b",
 		"a: b\n...":               "b",
 	} {
 		for form, file := range savedForms(text) {
-			if pairs, err := ReadMapping([]byte(file), MaxFile); err != nil || pairs[3].Value != want {
+			if pairs, err := ReadMapping([]byte(file), MaxFile); err != nil || valueOf(pairs[3]) != want {
 				t.Errorf("%q with %s: got %v", text, form, err)
 			}
 		}

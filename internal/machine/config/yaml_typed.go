@@ -28,51 +28,28 @@ var (
 	// oddEscape matches an escape that is rather the start of a word, as in \bin, \root and \033, or a shell's "\ ".
 	oddEscape = lazy.Regexp(`(^|[^\\])(\\\\)*\\([abefrvLNP][A-Za-z]|0\w)|[^\s\\](\\\\)*\\ `)
 
-	// numberSign matches the rest of a line if that is a number or a color, as in "Room #5" and "red #ff0000".
-	numberSign = lazy.Regexp(`^ #(\d|[[:xdigit:]]{6}\b)`)
+	apostrophe = lazy.Regexp(`\pL'\pL`)
 )
 
-// typedChecker compares the nodes of a document with its text.
-type typedChecker struct {
-	cursor
-	aliased map[*yaml.Node]bool
-}
-
 func checkTyped(root *yaml.Node, text []byte) error {
-	c := &typedChecker{cursor: cursor{text: text}, aliased: map[*yaml.Node]bool{}}
-	c.findAliased(root)
-	return c.check(root, "")
+	return (&cursor{text: text}).check(root, false)
 }
 
-func (c *typedChecker) findAliased(node *yaml.Node) {
-	if node.Alias != nil {
-		c.aliased[node.Alias] = true
-	}
-	for _, child := range node.Content {
-		c.findAliased(child)
-	}
-}
-
-// check checks a node and all below it. key is the node's own key, or "".
-func (c *typedChecker) check(node *yaml.Node, key string) error {
-	if err := c.checkOne(node, key); err != nil {
+// check compares a node, and all below it, with the text. isItem says that the node is an item of a list.
+func (c *cursor) check(node *yaml.Node, isItem bool) error {
+	if err := checkOne(node, c.seek(node.Line, node.Column), isItem); err != nil {
 		return fmt.Errorf("line %d: %w", node.Line, err)
 	}
-
-	for i, child := range node.Content {
-		key := ""
-		if node.Kind == yaml.MappingNode && i%2 == 1 {
-			key = node.Content[i-1].Value
-		}
-		if err := c.check(child, key); err != nil {
+	for _, child := range node.Content {
+		if err := c.check(child, node.Kind == yaml.SequenceNode); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *typedChecker) checkOne(node *yaml.Node, key string) error {
-	written := c.seek(node.Line, node.Column)
+// checkOne checks the node at the start of written.
+func checkOne(node *yaml.Node, written []byte, isItem bool) error {
 	if rest, hasAnchor := bytes.CutPrefix(written, []byte("&"+node.Anchor)); hasAnchor && node.Anchor != "" {
 		written = bytes.TrimLeftFunc(rest, unicode.IsSpace)
 	}
@@ -85,25 +62,16 @@ func (c *typedChecker) checkOne(node *yaml.Node, key string) error {
 		written = bytes.TrimLeftFunc(written[len(tag):], unicode.IsSpace)
 	}
 
-	switch {
+	switch isBlock := node.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0; {
 	case node.Kind != yaml.ScalarNode:
 	case node.Style&yaml.DoubleQuotedStyle != 0:
 		return checkEscapes(written)
-	case node.Value == "" && len(written) > 1 && node.Style != 0 && unicode.IsDigit(rune(written[1])):
+	case node.Value == "" && isBlock && len(written) > 1 && unicode.IsDigit(rune(written[1])):
 		return errors.New("YAML reads > or | with a number as an empty text; " + adviseQuotes)
-	case node.Style != 0:
-	case node.Anchor != "" && !c.aliased[node] && !isMeantAsAnchor(node, key):
-		return errors.New("YAML reads & as an anchor, which nothing uses; remove it, or " + adviseQuotes)
-	default:
-		return checkUnquoted(node, written, key)
+	case node.Style == 0:
+		return checkUnquoted(node, written, isItem)
 	}
 	return nil
-}
-
-// isMeantAsAnchor reports whether an anchor is surely no part of a text, as in "port: &p 80" and "user: &db_user shop".
-func isMeantAsAnchor(node *yaml.Node, key string) bool {
-	isNamedAfterKey := key != "" && strings.Contains(strings.ToLower(node.Anchor), strings.ToLower(key))
-	return isNamedAfterKey || len(node.Anchor) == 1 || node.Tag == "!!int" || node.Tag == "!!bool"
 }
 
 // checkEscapes checks the double-quoted text at the start of written.
@@ -128,15 +96,16 @@ func checkEscapes(written []byte) error {
 }
 
 // checkUnquoted checks a text without quotes, which is at the start of written.
-func checkUnquoted(node *yaml.Node, written []byte, key string) error {
+func checkUnquoted(node *yaml.Node, written []byte, isItem bool) error {
 	if strings.HasPrefix(node.Value, "\u00a0") || strings.HasPrefix(node.Value, "\u3000") {
 		return errSpecialSpace
 	}
 
 	rest, isOneLine := bytes.CutPrefix(written, []byte(node.Value))
 	if !isOneLine {
-		_, next := cutLine(written)
-		if key == "" && bytes.HasPrefix(bytes.TrimSpace(next), []byte("- ")) {
+		first, next := cutLine(written)
+		isOneWord := len(bytes.Fields(first)) == 1 // A longer text may be wrapped before a dash.
+		if isItem && isOneWord && bytes.HasPrefix(bytes.TrimSpace(next), []byte("- ")) {
 			return errors.New("YAML joins the next item to this one, because it is indented more; align the dashes")
 		}
 		return nil
@@ -146,11 +115,8 @@ func checkUnquoted(node *yaml.Node, written []byte, key string) error {
 	}
 
 	comment, _ := cutLine(rest)
-	isCut := numberSign().Match(comment)
-	if quote := unclosedQuote(node.Value); quote != 0 {
-		isCut = isCut || bytes.IndexByte(comment, quote) >= 0
-	}
-	if isCut {
+	quote := unclosedQuote(node.Value)
+	if quote != 0 && bytes.IndexByte(apostrophe().ReplaceAll(comment, nil), quote) >= 0 {
 		return errors.New(`YAML reads " #" as a comment, and drops the rest of the line; ` +
 			"put the whole text in quotes, or the comment on a line of its own")
 	}
