@@ -15,18 +15,22 @@ import (
 	"pace-node/internal/util/lazy"
 )
 
+const pathStart = `(\.\.?|%\w\w+%|\$env:\w+)`
+
 var (
 	// knownTag matches the tags of YAML's own types, which are typed on purpose.
 	knownTag = lazy.Regexp(`^!!(str|int|float|bool|null|seq|map)(\s|$)`)
 
-	// The next three match the text between double quotes.
-	// windowsPath matches a backslash after a drive, a server, a dot, a variable or a key of the registry.
-	windowsPath = lazy.Regexp(`(^|[\s=;,('>]|\\")([A-Za-z]:|\\\\[\w.$-]+|\.\.?|%\w\w+%|\$env:\w+|HK[A-Z_]+:?)` +
-		`\\([^\Wx]([\w\\.]|$)|x[^01])`)
+	// The next four match the text between double quotes. A \n or \t before a capital letter starts no folder's name.
+	// windowsPath matches a backslash after a drive, a server or a key of the registry. A: and B: are rather headings.
+	windowsPath = lazy.Regexp(`(^|[\s=;:,('>]|\\")([C-Zc-z]:|\\\\[\w.$-]{2,}|HK[A-Z_]+:?)` +
+		`\\([nrt][a-z\d]|t(\\[^t]|$)|[^\Wnrtx]([\w\\.-]|$)|x[^01])`)
+	// relativePath matches a backslash after a dot or a variable. Within a text, a line may well end with either.
+	relativePath = lazy.Regexp(`^` + pathStart + `\\n[a-z]|(^|[\s=;,('>]|\\")` + pathStart + `\\t[a-z]`)
 	// halfEscaped matches a text that is one path, in which only some backslashes are doubled, as in C:\\shop\temp.
-	halfEscaped = lazy.Regexp(`^[A-Za-z]:(\\\\|/)[^=:]*[^\\=:]\\[tn]\w[^=:]*$`)
-	// oddEscape matches an escape that is rather the start of a word, as in \bin, \root and \033, or a shell's "\ ".
-	oddEscape = lazy.Regexp(`(^|[^\\])(\\\\)*\\([abefrvLNP][A-Za-z]|0\w)|[^\s\\](\\\\)*\\ `)
+	halfEscaped = lazy.Regexp(`^[A-Za-z]:(\\\\|/)[^=:]*[^\\=:]\\[tn][a-z][^=:]*$`)
+	// oddEscape matches an escape that is rather the start of a word, as in \bin and \root, or a shell's \033 and "\ ".
+	oddEscape = lazy.Regexp(`(^|[^\\])(\\\\)*\\([abefrvLNP][a-z]{2}|0\d)|[^\s\\](\\\\)*\\ `)
 
 	apostrophe = lazy.Regexp(`\pL'\pL`)
 )
@@ -89,8 +93,10 @@ func checkEscapes(written []byte) error {
 	}
 
 	text := written[1:min(end, len(written))]
-	if windowsPath().Match(text) || halfEscaped().Match(text) || oddEscape().Match(text) {
-		return errors.New(adviseSingleQuotes + `. If you mean the escape, write its code, such as \x0a for \n`)
+	if windowsPath().Match(text) || relativePath().Match(text) || halfEscaped().Match(text) ||
+		oddEscape().Match(text) {
+		return errors.New(adviseSingleQuotes +
+			`. If you mean the escape, write its code, such as \x0a for \n, or \x1b for \033`)
 	}
 	return nil
 }
