@@ -143,6 +143,8 @@ var (
 	// noBreakSpace matches a line with such a space in its indentation, or after a colon or a dash.
 	noBreakSpace    = lazy.Regexp(`(^ *|[:-])\x{a0}`)
 	errSpecialSpace = errors.New("it has a special space, as from a web page; replace it with a plain space")
+	// tagInList matches a last item that starts with !. YAML takes the closing bracket for a part of that tag.
+	tagInList = lazy.Regexp(`[\[,] *![^\s\]]*\]`)
 	// openQuote matches a line whose last value starts with a quote that the line does not close.
 	openQuote = lazy.Regexp(`^[^"'#]*[:,\[-] +("([^"\\]|\\.)*|'([^']|'')*)$`)
 )
@@ -190,6 +192,8 @@ func explainSyntax(err error, decoder *yaml.Decoder, text []byte) error {
 		advice = "if a text starts with * or &, " + adviseQuotes + ", as in '*.iso'"
 	case opened > 0:
 		line, advice = opened, adviseClosing(lineAt(opened))
+	case has("expected ',' or") && tagInList().Match(lineAt(start)):
+		line, advice = start, errTag.Error()
 	case has("expected ',' or"):
 		advice = "close the bracket; if a text has a bracket or a comma, " + adviseQuotes
 		if start != line {

@@ -37,6 +37,7 @@ func TestYAMLThatDiffersFromWhatWasTypedIsRefusedWithItsLineAndCause(t *testing.
 		{"only: ! role=db", 1, "!"},
 		{"a:\n  - {ö: ü, then: ! grep x}", 2, "!"},
 		{"a: [! b]", 1, "!"},
+		{"a: [b=c, !d=e]\nf: g", 1, "!"},
 		{"a: ! [b]", 1, "!"},
 		{"a: &a ! b", 1, "!"},
 		{"a: !secret b", 1, "!"},

@@ -35,6 +35,9 @@ var (
 	apostrophe = lazy.Regexp(`\pL'\pL`)
 )
 
+var errTag = errors.New("YAML reads ! as a tag, and drops it; if a text starts with !, " + adviseQuotes +
+	`. In "only", name the labels that you want`)
+
 func checkTyped(root *yaml.Node, text []byte) error {
 	return (&cursor{text: text}).check(root, false)
 }
@@ -60,8 +63,7 @@ func checkOne(node *yaml.Node, written []byte, isItem bool) error {
 	if bytes.HasPrefix(written, []byte("!")) {
 		tag := knownTag().Find(written[:min(len(written), 10)])
 		if tag == nil {
-			return errors.New("YAML reads ! as a tag, and drops it; if a text starts with !, " + adviseQuotes +
-				". A selector cannot be negated, so name the labels that you want")
+			return errTag
 		}
 		written = bytes.TrimLeftFunc(written[len(tag):], unicode.IsSpace)
 	}
