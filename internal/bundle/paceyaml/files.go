@@ -121,5 +121,8 @@ func readWords(node *yaml.Node) (words []string, err error) {
 	if slices.ContainsFunc(words, func(word string) bool { return strings.Contains(word, ",") }) {
 		return nil, errors.New("separate its words with spaces, or write a list: [role=web, role=db]")
 	}
+	if slices.ContainsFunc(words, func(word string) bool { return strings.HasPrefix(word, "!") }) {
+		return nil, errors.New("it cannot be negated with !; name the labels that you want")
+	}
 	return words, selector.CheckSyntax(words...)
 }
