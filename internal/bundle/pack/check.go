@@ -26,6 +26,7 @@ func check(walked *walkedFolder, written paceyaml.List) (*checkedFolder, error) 
 	if err := f.checkSize(); err != nil {
 		return nil, err
 	}
+	f.checkRulesEncoding()
 	if err := f.checkOtherRules(); err != nil {
 		return nil, err
 	}

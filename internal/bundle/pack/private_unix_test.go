@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/bundle/pack"
 	"pace-node/test/bundletest"
+	"pace-node/test/textforms"
 )
 
 const (
@@ -85,6 +86,17 @@ func TestIgnoredFolderNeedsADecisionForWhatOtherRulesIgnore(t *testing.T) {
 				"vendor": "755", "vendor/a": "644", "vendor/lib": "755", "vendor/lib/b": "644",
 			})
 		})
+	}
+}
+
+func TestIgnoreRulesInUTF16AreRefused(t *testing.T) {
+	for _, rules := range []string{textforms.UTF16("notes\r\n"), "*.log\n" + textforms.UTF16("notes\r\n")[2:]} {
+		top := bundletest.Folder(t, files{".gitignore": rules, "site/apply": "", "site/notes": ""})
+		equal(t, obstacles(t, top+"/site"), nil) // Without a checkout, only the folder's own rules count.
+
+		shell(t, top, "git init -q; git add site/apply")
+		equal(t, obstacles(t, top+"/site"), []string{"../.gitignore"})
+		equal(t, obstacles(t, top+"/site", "notes"), nil) // No rule could leave out a tracked file.
 	}
 }
 
