@@ -4,6 +4,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -29,7 +30,7 @@ func ReadMapping(data []byte, most int) ([]*yaml.Node, error) {
 		return nil, fmt.Errorf("the file is larger than %d MiB", most>>20)
 	}
 	text := textfile.Decode(data)
-	if err := checkCharacters(text); err != nil {
+	if err := cmp.Or(checkCharacters(text), textfile.CheckEnd(data)); err != nil {
 		return nil, err
 	}
 

@@ -177,3 +177,12 @@ func TestTooManyItemsAreRefusedBeforeParsing(t *testing.T) {
 		t.Errorf("it took %v allocations", allocations)
 	}
 }
+
+func TestYAMLInUTF16WithAddedBytesIsRefused(t *testing.T) {
+	for _, added := range []string{"\nc: 3\n", "\nc: 33\n"} {
+		_, err := ReadMapping([]byte(inUTF16("a: 1\r\nb: 2")+added), MaxFile)
+		if !strings.Contains(fmt.Sprint(err), "line 2") {
+			t.Errorf("%q: got %v", added, err)
+		}
+	}
+}

@@ -68,6 +68,9 @@ func (f EnvFile) parse() (entries []envEntry, err error) {
 	if len(data) > 1<<20 {
 		return nil, fmt.Errorf("%s: expected at most 1 MiB of text", f)
 	}
+	if err := textfile.CheckEnd(data); err != nil {
+		return nil, fmt.Errorf("%s %w", f, err)
+	}
 
 	text := strings.Join(textfile.Lines(data), "\n")
 	for line := 1; text != ""; {

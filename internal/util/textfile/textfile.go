@@ -4,6 +4,7 @@ package textfile
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"unicode/utf8"
 
@@ -43,6 +44,23 @@ func Lines(data []byte) []string {
 // IsUTF8 reports whether decoded text is in UTF-8. Windows-1252 has invalid bytes. UTF-16 without a byte order mark,
 // as from PowerShell's >>, has zero bytes.
 func IsUTF8(text string) bool { return utf8.ValidString(text) && !strings.Contains(text, "\x00") }
+
+// CheckEnd refuses a file in UTF-16 to which a shell's >> has added text in another encoding. Decode makes Chinese
+// letters of that text. They would become a part of the value or the comment in the last line.
+func CheckEnd(data []byte) error {
+	if !IsUTF16(data) {
+		return nil
+	}
+	// The added text ends with LF. In little-endian UTF-16, only the letters of Punjabi and Gujarati end with that
+	// byte. But the character before such a letter ends with it too, or is ASCII and ends with 0.
+	n := len(data)
+	endsWithLF := Mark(data) == "\xff\xfe" && data[n-1] == '\n' && (data[n-2] == '\r' || data[n-3] > '\n')
+	if n%2 == 0 && !endsWithLF {
+		return nil
+	}
+	return fmt.Errorf("line %d: the file is in UTF-16, but ends in another encoding, as after >>; "+
+		"type its end again, and save it as UTF-8", len(Lines(data)))
+}
 
 // Mark returns the byte order mark that a file starts with, or "". It is for files that keep their bytes.
 func Mark(data []byte) string {
