@@ -29,7 +29,7 @@ func ReadMapping(data []byte, most int) ([]*yaml.Node, error) {
 	if len(data) > most {
 		return nil, fmt.Errorf("the file is larger than %d MiB", most>>20)
 	}
-	text := textfile.Decode(data)
+	text := bytes.TrimSuffix(textfile.Decode(data), []byte("\x1a")) // cmd.exe's copy ends a file with Ctrl-Z.
 	if err := cmp.Or(checkCharacters(text), textfile.CheckEnd(data)); err != nil {
 		return nil, err
 	}

@@ -186,3 +186,9 @@ func TestYAMLInUTF16WithAddedBytesIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestYAMLMayEndWithCtrlZ(t *testing.T) {
+	if nodes, err := ReadMapping([]byte("a: b\r\n\x1a"), MaxFile); err != nil || nodes[1].Value != "b" {
+		t.Errorf("got %v, %v", nodes, err)
+	}
+}
