@@ -27,7 +27,7 @@ func Decode(data []byte) []byte {
 func Decoder() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
 
 // Lines decodes a file, and splits it like strings.Split. A line ends with LF or CRLF, or with CR in a file without LF.
-// It drops the Ctrl-Z with which cmd.exe's copy ends a file.
+// It drops what joining files leaves: a byte order mark before a line, and the final Ctrl-Z of cmd.exe's copy.
 func Lines(data []byte) []string {
 	text := strings.TrimSuffix(string(Decode(data)), "\x1a")
 	if !strings.Contains(text, "\n") {
@@ -36,7 +36,7 @@ func Lines(data []byte) []string {
 
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
-		lines[i] = strings.TrimRight(line, "\r")
+		lines[i] = strings.TrimPrefix(strings.TrimRight(line, "\r"), UTF8Mark)
 	}
 	return lines
 }
