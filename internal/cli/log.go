@@ -232,7 +232,7 @@ func completeLog(f *session.Fleet, log []api.AuditEntry, members []member) []api
 		}
 	}
 
-	slices.SortStableFunc(log, func(x, y api.AuditEntry) int { return cmp.Compare(x.At, y.At) })
+	slicesx.SortStableFunc(log, func(x, y api.AuditEntry) int { return cmp.Compare(x.At, y.At) })
 	return log
 }
 

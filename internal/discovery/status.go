@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/format/wire"
+	"pace-node/internal/util/slicesx"
 )
 
 // current returns the machines with a valid proof, followed by those with an open challenge.
@@ -97,5 +98,5 @@ func (x *Exchange) Heard(now time.Time) []Heard {
 		heard.Proven = heard.Proven || p.proven(now)
 		byHost[heard.From] = heard
 	}
-	return slices.SortedFunc(maps.Values(byHost), func(a, b Heard) int { return a.From.Compare(b.From) })
+	return slicesx.SortedFunc(maps.Values(byHost), func(a, b Heard) int { return a.From.Compare(b.From) })
 }

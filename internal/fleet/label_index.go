@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"pace-node/internal/util/slicesx"
 )
 
 // This file indexes the signed label changes by machine. Each machine may have a change to itself, as after
@@ -32,7 +34,7 @@ func (v *View) indexLabelChanges() {
 			needs = append(needs, &labelNeed{id, number})
 		}
 	}
-	slices.SortFunc(needs, compareNeeds)
+	slicesx.SortFunc(needs, compareNeeds)
 	v.labelNeeds = newSortedList(slices.CompactFunc(needs, func(a, b *labelNeed) bool { return *a == *b }))
 }
 

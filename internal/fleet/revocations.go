@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pace-node/internal/format/identity"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file keeps the revoked keys. A full list refuses no key, because that would block every removal and restore.
@@ -36,7 +37,7 @@ func compareWorth(a, b revocation) int {
 func (tx *transaction) revoke(members []Member, namedBySecrets []string) {
 	revoked := slices.Clone(tx.data.Revoked)
 	if excess := len(revoked) + len(members) - maxRevoked; excess > 0 {
-		lastDropped := slices.SortedFunc(slices.Values(revoked), compareWorth)[excess-1]
+		lastDropped := slicesx.SortedFunc(slices.Values(revoked), compareWorth)[excess-1]
 		revoked = slices.DeleteFunc(revoked, func(r revocation) bool { return compareWorth(r, lastDropped) <= 0 })
 	}
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"pace-node/internal/format/wire"
+	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -94,7 +95,7 @@ type SRVRecord struct {
 
 // SRVEndpoints returns the best valid endpoints, by priority and then weight, and how many records it skipped.
 func SRVEndpoints(records []SRVRecord) (endpoints []string, skipped int) {
-	sorted := slices.SortedFunc(slices.Values(records), func(a, b SRVRecord) int {
+	sorted := slicesx.SortedFunc(slices.Values(records), func(a, b SRVRecord) int {
 		return cmp.Or(
 			cmp.Compare(a.Priority, b.Priority),
 			cmp.Compare(b.Weight, a.Weight),

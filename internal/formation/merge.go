@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"pace-node/internal/util/slicesx"
 )
 
 // A fleet is split if its machines have ended up in two fleets. The newer one then merges into the older one.
@@ -28,7 +30,7 @@ func (m *FSM) SplitVoters(now time.Time) (recent []Fleet) {
 			recent = append(recent, voter.Fleet)
 		}
 	}
-	slices.SortFunc(recent, rank)
+	slicesx.SortFunc(recent, rank)
 	return recent
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/identity"
+	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -48,7 +49,7 @@ func (m *Manager) NoteClaim(claim VoterClaim) {
 
 	// The highest epochs come first, so non-members cannot crowd out a member that has recovered the fleet.
 	cache.claims = append(cache.claims, claim)
-	slices.SortStableFunc(cache.claims, func(x, y VoterClaim) int { return cmp.Compare(y.Epoch, x.Epoch) })
+	slicesx.SortStableFunc(cache.claims, func(x, y VoterClaim) int { return cmp.Compare(y.Epoch, x.Epoch) })
 	cache.claims = cache.claims[:min(len(cache.claims), maxClaims)]
 }
 

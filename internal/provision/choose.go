@@ -14,6 +14,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
 )
 
@@ -40,7 +41,7 @@ func (s *Service) describeHelper(view *fleet.View) api.HelperStatus {
 	for _, id := range s.helpers.copies(view) {
 		out.Copies = append(out.Copies, machine(id))
 	}
-	slices.SortFunc(out.Copies, func(a, b api.Machine) int { return display.CompareNames(a.Name, b.Name) })
+	slicesx.SortFunc(out.Copies, func(a, b api.Machine) int { return display.CompareNames(a.Name, b.Name) })
 
 	if voter := view.Helper().Voter; voter != "" {
 		out.Voter = new(machine(voter))
@@ -114,7 +115,7 @@ func (s *Service) listNames(ids []string) string {
 	for _, id := range ids[:min(len(ids), maxNamed)] {
 		names = append(names, s.name(id))
 	}
-	slices.SortFunc(names, display.CompareNames)
+	slicesx.SortFunc(names, display.CompareNames)
 	return display.List(names, len(ids))
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"pace-node/internal/format/clip"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/util/slicesx"
 )
 
 // A log holds what an attempt's scripts, or a run, have printed.
@@ -92,7 +93,7 @@ func (l Log) withSizes(listed []segment) (all []segment) {
 			all = append(all, s)
 		}
 	}
-	slices.SortFunc(all, byStart)
+	slicesx.SortFunc(all, byStart)
 	return all
 }
 

@@ -11,6 +11,7 @@ import (
 	"pace-node/internal/format/wire"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
+	"pace-node/internal/util/slicesx"
 )
 
 // reconnect is the wait before a learner tries the voters again.
@@ -85,7 +86,7 @@ func (l *Learner) dialOrder() []fleet.Member {
 		}
 	}
 
-	slices.SortStableFunc(voters, func(a, b fleet.Member) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
+	slicesx.SortStableFunc(voters, func(a, b fleet.Member) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
 	return voters
 }
 

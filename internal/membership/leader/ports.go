@@ -22,6 +22,7 @@ import (
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/limit"
+	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -262,7 +263,7 @@ func (p *portTest) chooseLearners() (learners []fleet.Member) {
 	}
 
 	all := append(near, far...)
-	slices.SortStableFunc(all, func(a, b *fleet.Member) int { return p.failed[a.ID].at.Compare(p.failed[b.ID].at) })
+	slicesx.SortStableFunc(all, func(a, b *fleet.Member) int { return p.failed[a.ID].at.Compare(p.failed[b.ID].at) })
 	for _, member := range all[:min(len(all), maxTesters)] {
 		learners = append(learners, *member)
 	}

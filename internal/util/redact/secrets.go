@@ -13,6 +13,7 @@ import (
 	"text/template"
 
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -58,7 +59,7 @@ func NewMasks(values [][]byte) (m Masks) {
 		return m
 	}
 
-	slices.SortFunc(m.texts, bytes.Compare)
+	slicesx.SortFunc(m.texts, bytes.Compare)
 	m.texts = slices.CompactFunc(m.texts, bytes.Equal)
 	m.starts = new([1 << startBits / 8]byte)
 	for _, text := range m.texts {

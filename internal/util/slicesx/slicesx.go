@@ -1,4 +1,4 @@
-// Package slicesx has two functions that the standard slices package lacks.
+// Package slicesx adds to the standard package slices.
 package slicesx
 
 import (
