@@ -71,3 +71,13 @@ func BenchmarkOneEntryForEachMachine(b *testing.B) {
 		})
 	}
 }
+
+func BenchmarkEntryWithAValueForEachMachine(b *testing.B) {
+	for _, machines := range []int{300, 3000} {
+		b.Run(fmt.Sprint(machines), func(b *testing.B) {
+			benchmarkRender(b, "files:\n- from: t.tmpl\n  to: /etc/motd\n  values:\n    rack:\n"+
+				repeat(machines, "      m%d: %[1]d")+"machines:\n"+repeat(machines, "  m%d: {}"),
+				"{{ index .Values.rack .Name }}")
+		})
+	}
+}

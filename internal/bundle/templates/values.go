@@ -171,6 +171,18 @@ func (r *Renderer) overlay(values mapping) (remove func()) {
 	}
 }
 
+// valuesOf returns an entry's values. No template can change them, so all machines and files of the entry share them.
+func (r *Renderer) valuesOf(e list.Entry) (mapping, error) {
+	if values, isKept := r.decoded[string(e.Values)]; isKept {
+		return values, nil
+	}
+	values, err := decodeValues(e.Values)
+	if err == nil {
+		r.decoded[string(e.Values)] = values
+	}
+	return values, err
+}
+
 // decodeValues returns whole numbers as int64, so that "eq .Values.port 80" works. Others stay as they were written.
 func decodeValues(encoded json.RawMessage) (mapping, error) {
 	values := mapping{}
