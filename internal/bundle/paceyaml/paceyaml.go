@@ -131,7 +131,9 @@ func checkNodes(nodes []*yaml.Node, room *int, depthLeft int) error {
 	return nil
 }
 
-var errTooLarge = errors.New("with its aliases, the file is too large or too deep; share data with the key values")
+var errTooLarge = fmt.Errorf("with its aliases, the file is too deep (over %d levels) "+
+	"or too large (over %d MiB plus %d times its size, or %d MiB); share data with the key values",
+	maxDepth, baseExpanded>>20, maxGrowth, maxExpanded>>20)
 
 // encodedSize returns about the bytes of a text in the signed list, where JSON writes < as \u003c.
 func encodedSize(text string) int {

@@ -59,3 +59,12 @@ func TestPackingEndsWhenTheArchiveIsFull(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestALoopOfLinksIsNoMissingFile(t *testing.T) {
+	folder := bundletest.Folder(t, files{"pace.yaml": "files: [{from: motd, to: /etc/motd}]\n"})
+	shell(t, folder, "ln -s greeting motd; ln -s motd greeting")
+	_, err := pack.Folder(folder, pack.Filter{})
+	if err == nil || !strings.Contains(err.Error(), "greeting") || !strings.Contains(err.Error(), "40 links") {
+		t.Errorf("got %v", err)
+	}
+}
