@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/machine/config"
 	"pace-node/internal/util/display"
 )
 
@@ -229,9 +231,31 @@ func (l *Link) openRelay(ctx context.Context, flags ...string) error {
 	args := slices.Concat(l.Flags, []string{"relay"}, flags)
 	messages := WatchLogin(l.Host, l.Stderr)
 	defer messages.End()
-	return l.tryPacectl(ctx, args, messages, func(command string, stderr io.Writer) (int, error) {
-		return l.startRelay(ctx, command, stderr)
+
+	var cause error
+	err := l.tryPacectl(ctx, args, messages, func(command string, stderr io.Writer) (status int, _ error) {
+		status, cause = l.startRelay(ctx, command, stderr)
+		// This status is from the login, such as nologin, or csh without pacectl in its PATH.
+		// Only with --socket can the relay itself fail in that way before its greeting.
+		if status == config.ExitFailed && len(flags) == 0 {
+			status = commandNotFound
+		}
+		return status, cause
 	})
+
+	// The host has printed at most a message. A command with requests still owes its result, as for --json.
+	status, ended := errors.AsType[ui.ExitStatus](err)
+	if !ended || len(flags) > 0 {
+		return err
+	}
+	failure := &api.Failure{Code: api.CodeFailed, Exit: int(status),
+		Reason: fmt.Sprintf("pacectl on %s has taken no request: %v", l.Host, cause),
+		// Without the quotes, that command would get --via.
+		Remedy: "Check that this works: ssh " + display.Argument(l.Host) + ` "pacectl status"`}
+	if status == config.ExitConfig {
+		failure.Code = api.CodeConfiguration
+	}
+	return failure
 }
 
 // startRelay sets l.relay. If the relay's greeting never arrives, it returns ssh's exit status and error.
