@@ -69,7 +69,8 @@ func explanationsIn(t *testing.T, files ...string) map[string]string {
 			}
 			for part := range ast.Preorder(declaration) {
 				if id, isLiteral := part.(*ast.BasicLit); isLiteral { // The id is the first.
-					explanations[strings.Trim(id.Value, `"`)] = strings.Join(strings.Fields(declaration.Doc.Text()), " ")
+					words := strings.Fields(declaration.Doc.Text())
+					explanations[strings.Trim(id.Value, `"`)] = strings.Join(words, " ")
 					break
 				}
 			}

@@ -216,8 +216,11 @@ func (s store) verify(dir string) (manifest, error) {
 		return manifest{}, err
 	}
 	var stored manifest
-	if err := json.Unmarshal(text, &stored); err != nil || stored.Digest != stored.digest() {
-		return manifest{}, errors.New(manifestFile + " is invalid")
+	if err := json.Unmarshal(text, &stored); err != nil {
+		return manifest{}, fmt.Errorf("%s is invalid: %w", manifestFile, err)
+	}
+	if stored.Digest != stored.digest() {
+		return manifest{}, errors.New(manifestFile + " does not match its own digest")
 	}
 	_, err = s.load(dir, stored)
 	return stored, err
