@@ -282,7 +282,13 @@ func (tx *transaction) auditMachines(what, group, detail string, machines ...Aud
 		}
 		tx.auditTail = &auditTail{entry: tx.auditLog.get(atRevision(tx.Revision())), listed: listed}
 	}
-	tx.limitAuditWeight()
+
+	// Reading the whole log for each machine of a command would be too slow, so do that only if it may be too heavy.
+	added := AuditEntry{Full: entry.Full, Machines: machines}
+	tx.auditRoom -= added.weight()
+	if tx.auditRoom <= 0 || len(entry.Machines) > MaxMembers {
+		tx.limitAuditWeight()
+	}
 }
 
 func atRevision(revision uint64) locator[AuditEntry] {
@@ -344,6 +350,7 @@ func summarize(text string) string {
 func (tx *transaction) limitAuditWeight() {
 	var tooHeavy []AuditEntry
 	total := 0
+	tx.auditRoom = maxAuditWeight
 	for entry := range tx.auditLog.backward() {
 		weight := entry.weight()
 		total += weight
@@ -351,6 +358,8 @@ func (tx *transaction) limitAuditWeight() {
 		tooLongForSnapshot := len(entry.Machines) > MaxMembers // Restore refuses a snapshot with a longer list.
 		if overBudget || tooLongForSnapshot {
 			tooHeavy = append(tooHeavy, *entry)
+		} else {
+			tx.auditRoom -= weight
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -48,5 +49,32 @@ func TestIndexesAndTrialsChangeNoResult(t *testing.T) {
 				t.Fatalf("the index is wrong about machine %d after step %d", n, step)
 			}
 		}
+	}
+}
+
+// A voter that has just read a snapshot weighs the whole log. One that only counts what it adds must trim the same.
+func TestFullAuditLogIsTrimmedAsAfterASnapshot(t *testing.T) {
+	const size = 150
+	s := largeFleet(t, size)
+	run := func(group, length int) Command {
+		text := strings.Repeat("x", length)
+		return cmd(AuditMany{What: "run", Group: fmt.Sprint(group), Detail: text, Machines: []string{id(0)}})
+	}
+	for group := 0; group == 0 || s.view.auditRoom > 1500; group++ {
+		must(t, s, run(group, min(MaxAuditText, max(s.view.auditRoom-1000, 500))))
+	}
+
+	restored := restore(t, s.Snapshot())
+	for n := 1; n < size; n++ {
+		hold := cmd(SetHold{ID: id(n), Hold: Hold{On: true}})
+		must(t, s, hold)
+		restored.view.auditRoom = 0
+		must(t, restored, hold)
+	}
+	if oldest := entriesOf(s, "run")[0]; oldest.Full != "" || oldest.Machines != nil {
+		t.Error("the holds have not trimmed the oldest run")
+	}
+	if !bytes.Equal(s.Snapshot(), restored.Snapshot()) {
+		t.Error("the states differ")
 	}
 }

@@ -60,7 +60,8 @@ func (tx *transaction) appendLabelChange(added *LabelChange) {
 	if count := len(tx.data.LabelChanges); count > 0 {
 		added.number = tx.data.LabelChanges[count-1].number + 1
 	}
-	tx.data.LabelChanges = append(slices.Clip(tx.data.LabelChanges), added)
+	tx.data.LabelChanges = slices.Concat(tx.data.LabelChanges, []*LabelChange{added})
+	tx.ownsLabelChanges = true
 
 	tx.labelNeeds.beginBatch()
 	defer tx.labelNeeds.endBatch()
@@ -78,14 +79,20 @@ func (tx *transaction) takeOutOfChanges(gone map[*LabelChange][]string) {
 	tx.labelNeeds.beginBatch()
 	defer tx.labelNeeds.endBatch()
 
-	changes := slices.Clone(tx.data.LabelChanges)
+	if !tx.ownsLabelChanges {
+		tx.data.LabelChanges = slices.Clone(tx.data.LabelChanges)
+		tx.ownsLabelChanges = true
+	}
 	for labelChange, ids := range gone {
 		for _, id := range ids {
 			tx.labelNeeds.delete(atNeed(&labelNeed{id, labelChange.number}))
 		}
 		rest := *labelChange
 		rest.Machines = without(rest.Machines, func(id string) bool { return slices.Contains(ids, id) })
-		changes[tx.positionOfChange(rest.number)] = &rest
+		if at := tx.positionOfChange(rest.number); len(rest.Machines) == 0 {
+			tx.data.LabelChanges = slices.Delete(tx.data.LabelChanges, at, at+1)
+		} else {
+			tx.data.LabelChanges[at] = &rest
+		}
 	}
-	tx.data.LabelChanges = slices.DeleteFunc(changes, func(c *LabelChange) bool { return len(c.Machines) == 0 })
 }

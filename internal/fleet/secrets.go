@@ -291,6 +291,9 @@ func (tx *transaction) noteSecrets(m *Member, before []string) {
 			tx.requestInPlace(m, secret.Change())
 		}
 	}
+	if len(m.Deployment.Pending) == 0 {
+		m.Deployment.Pending = nil // as after a snapshot
+	}
 }
 
 // validSecrets reports whether the secrets of a snapshot keep the rules.

@@ -100,6 +100,8 @@ type transaction struct {
 	*View
 	cmd    *Command
 	result Result
+
+	ownsLabelChanges bool // the slice data.LabelChanges is a clone already
 }
 
 func (tx *transaction) apply() *refusal {
