@@ -143,6 +143,7 @@ type Plan struct {
 	stops
 	gate
 	brakes fleet.Brakes
+	byStop map[stopID][]Verdict // see changesStoppedWith
 }
 
 // listing is a member, with what a plan computes from its labels only once.

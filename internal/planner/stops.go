@@ -1,9 +1,10 @@
 package planner
 
 import (
-	"slices"
+	"cmp"
 
 	"pace-node/internal/fleet"
+	"pace-node/internal/util/slicesx"
 )
 
 // This file decides whether failures keep a change from a machine. Plan.stopper is that decision, in three steps:
@@ -40,6 +41,11 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 		}
 	}
 
+	type machineInFamily struct {
+		id     string
+		family fleet.Change
+	}
+	isCounted := map[machineInFamily]bool{}
 	for i := range p.rollout.Failures {
 		failure := &p.rollout.Failures[i]
 		c := failure.Change
@@ -50,10 +56,13 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 		// then no longer count towards the limit of the family rack. Otherwise they would stop rack=2.
 		inUse := assigned[c] || wanted[c]
 		takenBack := c.Kind == fleet.OfLabel && !inUse
-		sameMachine := func(other *fleet.Failure) bool { return other.ID == failure.ID }
-		if !takenBack && !slices.ContainsFunc(p.counted[c.Family()], sameMachine) {
+		if key := (machineInFamily{failure.ID, c.Family()}); !takenBack && !isCounted[key] {
+			isCounted[key] = true
 			p.counted[c.Family()] = append(p.counted[c.Family()], failure)
 		}
+	}
+	for _, failures := range p.counted { // With the lowest limit first, stopper need not read them all for each machine.
+		slicesx.SortStableFunc(failures, func(a, b *fleet.Failure) int { return cmp.Compare(a.Limit, b.Limit) })
 	}
 }
 
@@ -72,14 +81,12 @@ func (p *Plan) stopper(c fleet.Change, m *machine, group string, push *fleet.Pus
 			continue
 		}
 		count++
-		if strictest == nil || failure.Limit < strictest.Limit {
-			strictest = failure
+		strictest = cmp.Or(strictest, failure)
+		if count >= strictest.Limit {
+			return strictest
 		}
 	}
-	if strictest == nil || count < strictest.Limit {
-		return nil
-	}
-	return strictest
+	return nil
 }
 
 // decisiveFailure returns a failure that keeps a change from m by itself, because it is a canary's or a voter's.
