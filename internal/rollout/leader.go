@@ -18,6 +18,10 @@ const (
 	// constant share of a core while events keep coming, and a small fleet's waves still follow each other quickly.
 	stepGapPerMachine = 50 * time.Microsecond
 	minStepGap        = 5 * time.Millisecond
+	// "pacectl hold --all" and the like commit a command for each machine, and each plan is outdated at once. So a gap
+	// with burstCommands or more is followed by another one, up to maxGaps in all.
+	burstCommands = 20
+	maxGaps       = 4
 	// Without events, a step follows after busyTick while machines are working, and otherwise after idleTick.
 	busyTick = time.Second
 	idleTick = 15 * time.Second
@@ -104,13 +108,27 @@ func (s *Service) Lead(ctx context.Context) {
 		case l.node.View().Rollout() != nil:
 			tick = time.After(stepGap + l.untilNextRetry())
 		}
-		if !async.Sleep(ctx, stepGap) {
+		if !l.pause(ctx, stepGap) {
 			return
 		}
 		if !s.wakeLeader.Wait(ctx, tick) {
 			return
 		}
 	}
+}
+
+// pause sleeps between two steps, and reports whether the term goes on.
+func (l *leader) pause(ctx context.Context, gap time.Duration) bool {
+	for range maxGaps {
+		before := l.node.View().Revision()
+		if !async.Sleep(ctx, gap) {
+			return false
+		}
+		if l.node.View().Revision() < before+burstCommands {
+			break
+		}
+	}
+	return true
 }
 
 // untilNextRetry returns how long an idle leader may sleep. A machine that has just joined often fails its first

@@ -96,6 +96,8 @@ type Service struct {
 	// Describer reuses them, so that describing one machine needs no pass over all machines.
 	basis atomic.Pointer[planner.Basis]
 
+	recent recentPlan // for verdicts
+
 	wakeLeader  async.Signal // makes the leader plan again
 	wakeVerdict async.Signal // makes one waiting GetVerdict look again before its next poll
 }

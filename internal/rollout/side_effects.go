@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"maps"
+	"slices"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -42,7 +43,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		paths string
 	}
 	names := map[key][]string{}
-	for id, reported := range s.reportedSideEffects() {
+	for id, reported := range s.reportedSideEffects(question.Machines) {
 		m, isMember := v.Member(id)
 		if !isMember || reported.attempt != attemptID(v, &m.Deployment) || !concerns(&m) {
 			continue
@@ -137,7 +138,8 @@ func countAnswers(v *fleet.View, question planner.Question) (counts []api.Answer
 }
 
 // reportedSideEffects returns what the machines have reported, by their ids. Only the leader knows that.
-func (s *Service) reportedSideEffects() map[string]sideEffects {
+// Without ids, it covers all machines.
+func (s *Service) reportedSideEffects(ids []string) map[string]sideEffects {
 	l := s.leader.Load()
 	if l == nil {
 		return nil
@@ -146,8 +148,11 @@ func (s *Service) reportedSideEffects() map[string]sideEffects {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reported := map[string]sideEffects{}
-	for id, c := range l.contacts {
-		if c.sideEffects.attempt != "" {
+	if len(ids) == 0 {
+		ids = slices.Collect(maps.Keys(l.contacts))
+	}
+	for _, id := range ids {
+		if c := l.contacts[id]; c != nil && c.sideEffects.attempt != "" {
 			reported[id] = c.sideEffects
 		}
 	}
