@@ -5,12 +5,14 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/local"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
+	"pace-node/internal/planner"
 )
 
 // An operator upgrades pacectl last, so the push that upgrades the fleet gets its verdict from a later version.
@@ -36,4 +38,26 @@ func TestUnknownWordIsNoSuccess(t *testing.T) {
 			}
 		})
 	}
+}
+
+// "pacectl label --sign" may make a change for each machine, and all of them may wait for the same person.
+func TestManyStalledChangesShareOneWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &session.Session{Ctx: t.Context()}
+		s.UI = ui.NewConsole(s.Ctx, ui.Streams{Stdout: io.Discard, Stderr: io.Discard}, s.Hint)
+		s.UI.JSON = true
+		s.Direct.Machine = &local.Machine{}
+		requests := 0
+		s.Direct.Node = func(context.Context, api.Request) ([]byte, error) {
+			requests++
+			time.Sleep(time.Second)
+			return []byte(`{"progress":"waiting","counts":{"pending":1},"tag":"same"}`), nil
+		}
+
+		change := await.Change{More: make([]planner.Question, 100)}
+		change.Headline = func(*api.Verdict, string) []string { return nil }
+		if err := await.Result(s, change); err == nil || requests < 110 || requests > 130 {
+			t.Errorf("the wait ended with the error %v after %d requests", err, requests)
+		}
+	})
 }
