@@ -15,13 +15,13 @@ import (
 	"pace-node/test/madeup"
 )
 
-// In all but the rows grow-nodes-*, the learners are only records, and so are offline. A new leader would wait for them
-// for a while. So a command that cannot return at once is typed while the rollout is paused, and exits with 1.
+// Except in grow-nodes-* and grow-queue-*, the learners are only records, and so are offline. A new leader would wait
+// for them for a while. So a command that cannot return at once is typed while the rollout is paused, and exits with 1.
 
 func growthOfFleets() []growth {
 	return []growth{
-		growthOfMachines(), growthOfNodes(), growthOfSecrets(), growthOfPushes(), growthOfLabels(), growthOfSigners(),
-		growthOfInvites(), growthOfLog(),
+		growthOfMachines(), growthOfNodes(), growthOfQueue(), growthOfSecrets(), growthOfPushes(), growthOfLabels(),
+		growthOfSigners(), growthOfInvites(), growthOfLog(),
 	}
 }
 
@@ -47,6 +47,9 @@ func records(flag string) step { return step{do: func(f *fleetMeter) { f.editRec
 
 var editSite = step{do: (*fleetMeter).editSite}
 
+// pageState needs signIn. The node keeps the page's state for a while, but forgets it after any action.
+var pageState = once("page-state", "/api/state").after("/api/actions/stop-auto-approve {}")
+
 // growthOfMachines lets labels, groups, arguments, holds and failures grow together with the machines.
 func growthOfMachines() growth {
 	prepare := func(f *fleetMeter, size int) {
@@ -56,7 +59,7 @@ func growthOfMachines() growth {
 		f.words["RACKS"] = madeup.Words("rack=%d", 1+size/26)
 		f.words["ID"], f.words["OLD"] = f.id("pc-1"), f.id("pc-2")
 	}
-	return fleetGrowth("machines", 500, prepare,
+	return fleetGrowth("machines", 200, prepare,
 		reads("status-new", "status"),
 		records("-succeed"),
 		reads("status", "status"),
@@ -81,19 +84,22 @@ func growthOfMachines() growth {
 		once("doctor", "doctor", 1),
 		once("debug", "debug ZIP"),
 		once("backup", "backup BACKUP"),
-		once("set", "set enrollment.per-source=5"),
-		once("invite", "invite --yes"),
+		once("set", "set enrollment.per-source=5").after("set enrollment.per-source=6"),
+		reads("invite", "invite --yes"),
 		reads("metrics", "/metrics"),
 
 		signIn,
-		once("page-state", "/api/state"),
+		pageState,
 		reads("page-list", "/api/machines?first=30&labels"),
 		reads("page-search", "/api/machines?first=30&search=pc-1"),
 		reads("page-machine", "/api/machine?id= ID"),
 		reads("page-removal", "/api/removal?id= ID"),
 		reads("page-hold", `/api/actions/hold {"id":" ID "}`),
-		once("page-release", `/api/actions/release {"id":" ID "}`),
+		once("page-release", `/api/actions/release {"id":" ID "}`).after("hold ID"),
 		reads("page-apply", `/api/actions/reprovision {"id":" ID "}`),
+		reads("page-apply-now", `/api/actions/apply-now {"id":" ID "}`),
+		once("page-pause", "/api/actions/pause {}").after("rollout resume", 4),
+		once("page-resume", "/api/actions/resume {}").after("rollout pause", 4),
 
 		once("hold", "hold --all"),
 		once("hold-names", "hold NAMES --for=1h"),
@@ -102,13 +108,13 @@ func growthOfMachines() growth {
 		once("apply", "apply --all --no-wait"),
 		once("label", "label --all a=b KEY --no-wait"),
 		once("label-names", "label NAMES a=c KEY --no-wait"),
-		once("label-sign", "label --all --sign KEY --no-wait --yes"),
-		once("pause", "rollout pause"),
+		once("pause", "rollout pause").after("rollout resume", 4),
+		once("label-sign", "label --all --sign KEY --yes", 1, 75),
 		editSite,
 		once("push-stages", "push SITE KEY --order=env=staging --soak=0 --yes", 1),
 		reads("status-stages", "status"),
 		once("label-stages", "label env=staging role=x KEY --no-wait --yes"),
-		once("resume", "rollout resume"),
+		once("resume", "rollout resume").after("rollout pause", 4),
 
 		records("-fail"),
 		reads("status-failed", "status"),
@@ -120,44 +126,54 @@ func growthOfMachines() growth {
 		}},
 		once("replace", "replace OLD NEW KEY --no-wait --yes"),
 		signIn,
-		once("page-remove", `/api/actions/remove {"id":" ID "}`),
+		step{
+			row: "page-remove", repeats: repeats,
+			before: func(f *fleetMeter) {
+				f.words["ID"], f.words["NAMES"] = f.id(f.words["NAMES"][3]), f.words["NAMES"][1:]
+			},
+			do: func(f *fleetMeter) { f.send(`/api/actions/remove {"id":" ID "}`) },
+		},
 		once("remove", "remove learner --yes"),
 	)
 }
 
+// startApplicants starts whole nodes, and waits until all of them ask to join.
+func (f *fleetMeter) startApplicants(size int) {
+	size = max(size, 4)
+	f.words["COUNT"] = []string{strconv.Itoa(size)}
+	host := f.leader.Host
+	crowd := lab.Command(f.r.compileOnce("crowd", f.r.compileCrowd), "-dir", host.Dir, "-seed", f.leader.Endpoint,
+		"-trust", f.leader.Dir+"/trusted-keys", "-count", strconv.Itoa(size))
+	crowd.Stderr = os.Stderr
+	host.Background(crowd)
+
+	var list struct{ Rows []struct{ ID, Key string } }
+	f.r.poll("all machines ask to join", 200*time.Millisecond, func() bool {
+		lab.Check(f.r, json.Unmarshal([]byte(f.send("approve --list --json")), &list))
+		return len(list.Rows) == size
+	})
+	f.words["ID"], f.words["ITS-KEY"] = []string{list.Rows[0].ID}, []string{"--key=" + list.Rows[0].Key}
+	f.words["REJECTED"] = []string{list.Rows[1].ID}
+}
+
+// approveAll lets in all nodes of startApplicants. One of them must have been rejected.
+func (f *fleetMeter) approveAll() {
+	f.send("approve --all-for=1h")
+	asked, _ := strconv.Atoi(f.words["COUNT"][0])
+	f.r.awaitMetric(f.leader, `pace_sessions{kind="inbound"}`, asked-1, 200*time.Millisecond)
+	f.leader.AwaitFleet("hears from all machines", func(fleet lab.Fleet) bool {
+		isAwaited := func(m lab.Member) bool { return !m.Arrived }
+		return len(fleet.Members) == asked && !slices.ContainsFunc(fleet.Members, isAwaited)
+	})
+}
+
 // growthOfNodes has the commands that need whole nodes. Only the voter's CPU time counts, and not that of the learners.
 func growthOfNodes() growth {
-	prepare := func(f *fleetMeter, size int) {
-		size = max(size, 4)
-		f.words["COUNT"] = []string{strconv.Itoa(size)}
-		host := f.leader.Host
-		crowd := lab.Command(f.r.compileOnce("crowd", f.r.compileCrowd), "-dir", host.Dir, "-seed", f.leader.Endpoint,
-			"-trust", f.leader.Dir+"/trusted-keys", "-count", strconv.Itoa(size))
-		crowd.Stderr = os.Stderr
-		host.Background(crowd)
-
-		var list struct{ Rows []struct{ ID, Key string } }
-		f.r.poll("all machines ask to join", 200*time.Millisecond, func() bool {
-			lab.Check(f.r, json.Unmarshal([]byte(f.send("approve --list --json")), &list))
-			return len(list.Rows) == size
-		})
-		f.words["ID"], f.words["ITS-KEY"] = []string{list.Rows[0].ID}, []string{"--key=" + list.Rows[0].Key}
-		f.words["REJECTED"] = []string{list.Rows[1].ID}
-	}
-	approveAll := func(f *fleetMeter) {
-		f.send("approve --all-for=1h")
-		asked, _ := strconv.Atoi(f.words["COUNT"][0])
-		f.r.awaitMetric(f.leader, `pace_sessions{kind="inbound"}`, asked-1, 200*time.Millisecond)
-		f.leader.AwaitFleet("hears from all machines", func(fleet lab.Fleet) bool {
-			isAwaited := func(m lab.Member) bool { return !m.Arrived }
-			return len(fleet.Members) == asked && !slices.ContainsFunc(fleet.Members, isAwaited)
-		})
-	}
-	return fleetGrowth("nodes", 20, prepare,
+	return fleetGrowth("nodes", 10, (*fleetMeter).startApplicants,
 		reads("approve-list", "approve --list"),
 		once("approve", "approve ID ITS-KEY"),
 		once("reject", "reject REJECTED"),
-		step{"approve-all", 1, approveAll},
+		step{row: "approve-all", repeats: 1, do: (*fleetMeter).approveAll},
 		once("push", "push SITE KEY --soak=0"),
 		editSite,
 		once("diff", "diff SITE KEY", 3),
@@ -175,6 +191,31 @@ func growthOfNodes() growth {
 		reads("page-output", "/api/output?id= ID"),
 		once("promote", "promote ID --yes"),
 		once("demote", "demote ID"),
+	)
+}
+
+// growthOfQueue has whole nodes too, and a voter with a helper. The helper's CPU time does not count.
+func growthOfQueue() growth {
+	prepare := func(f *fleetMeter, size int) {
+		n := f.leader
+		n.Stop()
+		n.Flags = append(n.Flags, "--provision-helper="+lab.Script(f.r, lab.TempDir(f.r)+"/helper", queueHelper))
+		n.Start().Retry("approve", "--list")
+
+		f.startApplicants(size)
+		signIn.do(f)
+		f.send("reject REJECTED")
+		f.approveAll()
+		n.AwaitFleet("has provisioned all machines", func(fleet lab.Fleet) bool {
+			return !slices.ContainsFunc(fleet.Members, func(m lab.Member) bool { return m.Provisioning != "provisioned" })
+		})
+	}
+	return fleetGrowth("queue", 10, prepare,
+		reads("queue", "queue --all"),
+		reads("helper", "helper"),
+		reads("dry-run", "apply ID --dry-run"),
+		pageState,
+		once("apply", "apply --all"),
 	)
 }
 
@@ -212,7 +253,7 @@ func growthOfPushes() growth {
 		reads("history", "history"),
 		reads("rollout", "rollout"),
 		reads("log", "log"),
-		once("page-state", "/api/state"),
+		signIn, pageState,
 		once("label", "label --all a=b KEY --no-wait --yes"),
 		editSite,
 		once("push", "push SITE KEY --yes", 1),
@@ -246,7 +287,7 @@ func growthOfSigners() growth {
 		once("push", "push SITE KEY --soak=0"),
 		reads("status", "status"),
 		reads("log", "log"),
-		once("invite", "invite --yes"),
+		reads("invite", "invite --yes"),
 	)
 }
 
@@ -259,7 +300,7 @@ func growthOfInvites() growth {
 	}
 	return fleetGrowth("invites", 25, prepare,
 		reads("list", "invite list"),
-		once("create", "invite --yes"),
+		reads("create", "invite --yes"),
 		reads("status", "status"),
 	)
 }
@@ -276,7 +317,7 @@ func growthOfLog() growth {
 		reads("log", "log"),
 		reads("log-machine", "log alder"),
 		reads("history", "history alder"),
-		once("page-state", "/api/state"),
-		once("hold", "hold alder"),
+		pageState,
+		reads("hold", "hold alder"),
 	)
 }

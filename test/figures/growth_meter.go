@@ -35,16 +35,26 @@ type step struct {
 	row     string // the command in the name of its row; "" for a step that only prepares others
 	repeats int    // how often to measure it. The least time counts, because the voter also has other work.
 	do      func(*fleetMeter)
+	before  func(*fleetMeter) // prepares each repeat, and is not measured; may be nil
+}
+
+// repeats is for commands of a few milliseconds. One step of the leader in a large fleet takes more than that.
+const repeats = 3
+
+// after returns s with repeats, and a command that prepares each of them.
+func (s step) after(line string, statuses ...int) step {
+	s.repeats, s.before = repeats, func(f *fleetMeter) { f.send(line, statuses...) }
+	return s
 }
 
 // reads is a command or a request of the web page that changes nothing. See fleetMeter.send for line.
 func reads(row, line string, statuses ...int) step {
-	return step{row, 3, func(f *fleetMeter) { f.send(line, statuses...) }}
+	return step{row: row, repeats: repeats, do: func(f *fleetMeter) { f.send(line, statuses...) }}
 }
 
 // once is like reads, for a command that cannot be repeated at the same cost.
 func once(row, line string, statuses ...int) step {
-	return step{row, 1, func(f *fleetMeter) { f.send(line, statuses...) }}
+	return step{row: row, repeats: 1, do: func(f *fleetMeter) { f.send(line, statuses...) }}
 }
 
 // first prepares the next steps with commands.
@@ -75,6 +85,10 @@ func fleetGrowth(name string, usual int, prepare func(f *fleetMeter, size int), 
 				continue
 			}
 			for range r.size(s.repeats, 1) {
+				if s.before != nil {
+					s.before(f)
+				}
+				f.awaitCalm()
 				before := f.cpu()
 				s.do(f)
 				took := f.cpu() - before
@@ -111,6 +125,18 @@ func (f *fleetMeter) newKey(name string) string {
 }
 
 func (f *fleetMeter) cpu() time.Duration { return f.typing + lab.UsageOf(f.r, f.leader.PID()).CPU }
+
+// awaitCalm waits for at most a second until the voter has finished what earlier commands have caused.
+func (f *fleetMeter) awaitCalm() {
+	const pause = 10 * time.Millisecond
+	for range f.r.size(100, 0) {
+		before := f.cpu()
+		time.Sleep(pause)
+		if f.cpu()-before < pause/20 {
+			return
+		}
+	}
+}
 
 // send runs the arguments of pacectl in line, which must exit with 0 or one of the statuses.
 // A line that starts with a slash is a path of the web page instead. A body after it makes the request a POST.

@@ -79,7 +79,9 @@ func BenchmarkGrowth(b *testing.B) {
 			t.run("release --all")
 			t.measure("apply", "apply --all --no-wait")
 			t.measure("label-names", "label NAMES a=b KEY --no-wait")
-			t.measure("label-sign", "label --all --sign KEY --no-wait --yes")
+			t.run("rollout pause") // A new leader would wait for the offline machines.
+			t.measure("label-sign", "label --all --sign KEY --yes")
+			t.run("rollout resume")
 			t.run("push KEY --order=env=staging --yes " + t.newFolder())
 			t.measure("status-stages", "status")
 			t.measure("label-stages", "label env=staging role=x KEY --no-wait --yes")
