@@ -76,14 +76,21 @@ func (p *Page) removalWarnings(ctx context.Context, id string) ([]string, error)
 	if err != nil {
 		return nil, err
 	}
-	all, err := api.ReadMachines(ctx, p.cfg.Node, api.ListMachines, api.MachineQuery{})
+	named, err := api.ReadMachines(ctx, p.cfg.Node, api.ListMachines, api.MachineQuery{Names: []string{id}})
 	if err != nil {
 		return nil, err
 	}
 
-	removed := slicesx.Filter(all.Members, func(m api.MemberStatus) bool { return m.ID == id })
-	name := func(m api.MemberStatus) string { return m.Name }
-	warnings := api.Departure{Removed: removed}.EmptiedGroups(&status, all.Members, name)
+	warnings := []string{}
+	removed := slicesx.Filter(named.Members, func(m api.MemberStatus) bool { return m.ID == id })
+	if removal := (api.Departure{Removed: removed}); removal.LeavesEarlierStage(&status) {
+		all, err := api.ReadMachines(ctx, p.cfg.Node, api.ListMachines, api.MachineQuery{})
+		if err != nil {
+			return nil, err
+		}
+		name := func(m api.MemberStatus) string { return m.Name }
+		warnings = append(warnings, removal.EmptiedGroups(&status, all.Members, name)...)
+	}
 
 	fleet := &client.Client{Node: p.cfg.Node, DialLeader: p.dialLeader}
 	for _, way := range api.WaysBackIn(ctx, fleet.Send, status.FleetID) {
