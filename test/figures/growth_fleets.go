@@ -26,7 +26,7 @@ func growthOfFleets() []growth {
 }
 
 // otherMachines is the size of the fleet in which something else grows.
-const otherMachines = 1000
+const otherMachines = 300
 
 // addRecords adds made-up learners, and pushes a bundle that they lack.
 func (f *fleetMeter) addRecords(count int) {
@@ -59,7 +59,7 @@ func growthOfMachines() growth {
 		f.words["RACKS"] = madeup.Words("rack=%d", 1+size/26)
 		f.words["ID"], f.words["OLD"] = f.id("pc-1"), f.id("pc-2")
 	}
-	return fleetGrowth("machines", 200, prepare,
+	single := []step{
 		reads("status-new", "status"),
 		records("-succeed"),
 		reads("status", "status"),
@@ -100,14 +100,17 @@ func growthOfMachines() growth {
 		reads("page-apply-now", `/api/actions/apply-now {"id":" ID "}`),
 		once("page-pause", "/api/actions/pause {}").after("rollout resume", 4),
 		once("page-resume", "/api/actions/resume {}").after("rollout pause", 4),
-
+	}
+	forAll := []step{ // Each round undoes the one before, so it can be repeated.
 		once("hold", "hold --all"),
 		once("hold-names", "hold NAMES --for=1h"),
-		reads("status-held", "status"),
+		once("status-held", "status"),
 		once("release", "release --all"),
 		once("apply", "apply --all --no-wait"),
-		once("label", "label --all a=b KEY --no-wait"),
+		once("label", "label --all a=b KEY --no-wait --yes"),
 		once("label-names", "label NAMES a=c KEY --no-wait"),
+	}
+	inRollout := []step{
 		once("pause", "rollout pause").after("rollout resume", 4),
 		once("label-sign", "label --all --sign KEY --yes", 1, 75),
 		editSite,
@@ -134,7 +137,8 @@ func growthOfMachines() growth {
 			do: func(f *fleetMeter) { f.send(`/api/actions/remove {"id":" ID "}`) },
 		},
 		once("remove", "remove learner --yes"),
-	)
+	}
+	return fleetGrowth("machines", 200, prepare, slices.Concat(single, slices.Repeat(forAll, repeats), inRollout)...)
 }
 
 // startApplicants starts whole nodes, and waits until all of them ask to join.

@@ -67,10 +67,11 @@ func first(lines ...string) step {
 }
 
 // fleetGrowth returns a growth that builds a fleet with prepare, and then takes the steps in order.
+// If several steps have the same row, the least time counts.
 func fleetGrowth(name string, usual int, prepare func(f *fleetMeter, size int), steps ...step) growth {
 	g := growth{name: name, usual: usual}
 	for _, s := range steps {
-		if s.row != "" {
+		if s.row != "" && !slices.Contains(g.commands, s.row) {
 			g.commands = append(g.commands, s.row)
 		}
 	}
@@ -87,6 +88,7 @@ func fleetGrowth(name string, usual int, prepare func(f *fleetMeter, size int), 
 			for range r.size(s.repeats, 1) {
 				if s.before != nil {
 					s.before(f)
+					r.sleep(150 * time.Millisecond) // The leader reacts only after a pause, which would look calm.
 				}
 				f.awaitCalm()
 				before := f.cpu()
