@@ -110,6 +110,7 @@ func growthOfMachines() growth {
 		once("label", "label --all a=b KEY --no-wait --yes"),
 		once("label-names", "label NAMES a=c KEY --no-wait"),
 	}
+	resume := once("resume", "rollout resume").after("rollout pause", 4) // A step of the leader often falls into it.
 	inRollout := []step{
 		once("pause", "rollout pause").after("rollout resume", 4),
 		once("label-sign", "label --all --sign KEY --yes", 1, 75),
@@ -117,7 +118,7 @@ func growthOfMachines() growth {
 		once("push-stages", "push SITE KEY --order=env=staging --soak=0 --yes", 1),
 		reads("status-stages", "status"),
 		once("label-stages", "label env=staging role=x KEY --no-wait --yes"),
-		once("resume", "rollout resume").after("rollout pause", 4),
+		resume, resume,
 
 		records("-fail"),
 		reads("status-failed", "status"),
@@ -211,7 +212,8 @@ func growthOfQueue() growth {
 		f.send("reject REJECTED")
 		f.approveAll()
 		n.AwaitFleet("has provisioned all machines", func(fleet lab.Fleet) bool {
-			return !slices.ContainsFunc(fleet.Members, func(m lab.Member) bool { return m.Provisioning != "provisioned" })
+			isAwaited := func(m lab.Member) bool { return m.Provisioning != "provisioned" }
+			return !slices.ContainsFunc(fleet.Members, isAwaited)
 		})
 	}
 	return fleetGrowth("queue", 10, prepare,

@@ -49,7 +49,12 @@ func (s step) after(line string, statuses ...int) step {
 
 // reads is a command or a request of the web page that changes nothing. See fleetMeter.send for line.
 func reads(row, line string, statuses ...int) step {
-	return step{row: row, repeats: repeats, do: func(f *fleetMeter) { f.send(line, statuses...) }}
+	s := once(row, line, statuses...)
+	s.repeats = repeats
+	if strings.HasPrefix(line, "/") { // No process starts, so a single garbage collection weighs more.
+		s.repeats *= 3
+	}
+	return s
 }
 
 // once is like reads, for a command that cannot be repeated at the same cost.
