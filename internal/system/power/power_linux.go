@@ -3,6 +3,7 @@ package power
 import (
 	"os"
 	"strings"
+	"sync"
 )
 
 // isService reports whether systemd started this process as pace-node-bundle.service.
@@ -17,7 +18,10 @@ func rebootCommand() []string { return []string{"systemctl", "reboot", "--ignore
 
 // bootID returns the kernel's boot id. In the service, it adds the start time of process 1. A system container shares
 // its host's kernel, so only that time changes when the container reboots.
-func bootID() string {
+// The executor asks with each answer, so the value is read only once.
+var bootID = sync.OnceValue(readBootID)
+
+func readBootID() string {
 	const startTimeField = 19 // counted from the first field after the program's name; see proc_pid_stat(5)
 
 	id := strings.TrimSpace(readFile("/proc/sys/kernel/random/boot_id"))
