@@ -23,6 +23,9 @@ const (
 	busyGarbage = 12 << 20
 )
 
+// workBegins says that a bundle is about to arrive. The collector belongs to the process, and so does this signal.
+var workBegins = make(async.Signal, 1)
+
 // paceCollector sets GOGC until ctx ends. At the start, Go's default applies.
 func paceCollector(ctx context.Context) {
 	async.Sleep(ctx, saveMemoryAfter)
@@ -37,6 +40,10 @@ func paceCollector(ctx context.Context) {
 			isBusy = false
 			debug.SetGCPercent(gcPercent)
 			debug.FreeOSMemory()
+		case <-workBegins: // Even a small push would otherwise cause two collections, before the node counts as busy.
+			isBusy = true
+			idle.Reset(saveMemoryAfter)
+			debug.SetGCPercent(busyPercent())
 		case <-collected:
 			percent := busyPercent()
 			if time.Since(previous) < busyGap && percent > gcPercent { // A large heap has enough room already.
