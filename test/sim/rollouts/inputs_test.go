@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/planner"
@@ -125,6 +126,7 @@ func TestLinkThatIsTooThinForTheSecretsBlocksItsMachine(t *testing.T) {
 		b := s.addBranch(1)
 		far := b.learners[0]
 		s.wantState(planner.UpToDate, far)
+		s.Allow(conditions.ConsensusLeaderSilent.ID) // The secrets fill the link for about as long as that check waits.
 		b.setSpeed(4000)
 		s.setLarge(5, far.ID())
 		s.Contains(s.wantState(planner.Blocked, far), "secrets")
