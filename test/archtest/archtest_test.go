@@ -18,7 +18,7 @@ const internal = "../../internal"
 // The packages of one folder stay together, so that folders cannot import each other either.
 var layers = []string{
 	"util/version", "util/lazy", "util/durations", "util/textfile", "util/limit", "util/async",
-	"util/bounded", "util/display", "util/suggest", "util/slicesx", "util/spelling", "util/redact",
+	"util/bounded", "util/display", "util/suggest", "util/slicesx", "util/buffers", "util/spelling", "util/redact",
 	"system/durable", "system/mounts", "system/process", "system/power",
 	"format/terms", "format/wire", "format/identity", "format/selector", "format/signed",
 	"format/clip", "format/messages",

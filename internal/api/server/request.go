@@ -11,6 +11,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/util/buffers"
 )
 
 const (
@@ -95,7 +96,7 @@ var handlers = map[wire.Method]handler{
 	wire.MethodEnroll:       handleEnroll,
 	wire.MethodFollow:       handleFollow,
 	wire.MethodSSH:          handleSSH,
-	wire.MethodBundlePart:   unary(undecoded, Backend.BundlePart),
+	wire.MethodBundlePart:   serveBundlePart,
 	wire.MethodRedeem:       document(Backend.Redeem),
 	wire.MethodHello:        document(Backend.Hello),
 	wire.MethodRecoveryInfo: document(Backend.RecoveryInfo),
@@ -118,6 +119,16 @@ var handlers = map[wire.Method]handler{
 }
 
 type backendCall[In, Out any] = func(Backend, context.Context, Peer, In) (Out, error)
+
+// serveBundlePart is like unary, but reuses the answer's memory.
+func serveBundlePart(ctx context.Context, b Backend, r *request, body []byte) error {
+	part, err := b.BundlePart(ctx, r.peer, body)
+	if err != nil {
+		return err
+	}
+	defer buffers.Put(part)
+	return r.write(wire.StatusOK, part)
+}
 
 // unary handles a method with one answer. A []byte is sent unchanged, and any other type as JSON.
 func unary[In, Out any](decode func([]byte) (In, error), call backendCall[In, Out]) handler {
