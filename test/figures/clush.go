@@ -32,7 +32,7 @@ var pushAgainstClush = measurement{
 		})
 		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last push.
 
-		for round := range r.size(5, 1) {
+		for round := range r.size(11, 1) {
 			inTurn(func() {
 				f.writeSmall(round + 1)
 				f.compare("push-50-small")
