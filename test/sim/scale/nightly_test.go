@@ -64,7 +64,7 @@ func TestCommandsInTheLargestFleet(t *testing.T) {
 	page := web.New(web.Config{Node: v.API().AsAdmin, Logger: slog.New(slog.DiscardHandler)})
 	for path, want := range map[string]string{
 		"/api/state":                             `"level":"warning"`,
-		"/api/machines?first=30&labels":          `"machines":10240`,
+		"/api/machines?first=30&labels":          `"total":10240`,
 		"/api/machines?first=30&search=pc-10001": learnerID(10_001),
 		"/api/machines?id=" + learnerID(7):       `"pc-7"`,
 	} {
