@@ -57,6 +57,7 @@ type stages struct {
 	barriers      map[barrierKey]*barrier // nil for a change that may go to all stages
 	basisBarriers map[barrierKey]*barrier // the same from a Basis; read-only
 	lackingEarly  map[fleet.Change][]int  // see Plan.earlyMachinesLacking
+	leftBehind    map[string]string       // the results of Plan.LeftBehind, by its argument
 }
 
 // placeOf returns the place of m, whose newest push may be nil.
