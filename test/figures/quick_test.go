@@ -15,6 +15,7 @@ func TestEveryMeasurementRuns(t *testing.T) {
 		"^start", "^join", "^power-on-30", "^failover", "^idle", "^rollout", "^(provision|leader-of)-1000",
 		"^learners-1000-", "^change", "^run-", "^watch", "^quiet", "^site", "^ssh", "^large", "^link", "^small-push",
 		"^files-(50|idle)", "^cost", "^whole", "^voters", "^queue", "^push-50",
+		"^grow-[a-l]", "^grow-[m-z]",
 	} {
 		t.Run(only, func(t *testing.T) {
 			t.Parallel()
