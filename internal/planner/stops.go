@@ -61,7 +61,8 @@ func (p *Plan) gatherStops(wanted map[fleet.Change]bool) {
 			p.counted[c.Family()] = append(p.counted[c.Family()], failure)
 		}
 	}
-	for _, failures := range p.counted { // With the lowest limit first, stopper need not read them all for each machine.
+	// With the lowest limit first, stopper need not read them all for each machine.
+	for _, failures := range p.counted {
 		slicesx.SortStableFunc(failures, func(a, b *fleet.Failure) int { return cmp.Compare(a.Limit, b.Limit) })
 	}
 }

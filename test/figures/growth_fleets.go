@@ -124,13 +124,13 @@ func growthOfMachines() growth {
 		reads("status-failed", "status"),
 		reads("rollout-failed", "rollout"),
 		first("rollout pause"),
-		step{do: func(f *fleetMeter) { // Only a machine that has just joined can replace another.
+		{do: func(f *fleetMeter) { // Only a machine that has just joined can replace another.
 			f.r.node(f.leader.Host, "birch").Start().Join(f.leader)
 			f.words["NEW"] = f.id("birch")
 		}},
 		once("replace", "replace OLD NEW KEY --no-wait --yes"),
 		signIn,
-		step{
+		{
 			row: "page-remove", repeats: repeats,
 			before: func(f *fleetMeter) {
 				f.words["ID"], f.words["NAMES"] = f.id(f.words["NAMES"][3]), f.words["NAMES"][1:]
