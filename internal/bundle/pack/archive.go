@@ -20,7 +20,14 @@ type archiveWriter struct {
 	unpacked int64        // the bytes of content so far
 }
 
-func newArchiveWriter() *archiveWriter { return &archiveWriter{zipped: gzip.NewWriter(nil)} }
+// newArchiveWriter reserves room for small files of this total size. A buffer that grows would need four times the
+// memory, before an archive that is too large is refused.
+func newArchiveWriter(size int64) *archiveWriter {
+	const overshoot = 2 << 20 // write notices the limit only after it has passed it.
+	w := &archiveWriter{zipped: gzip.NewWriter(nil)}
+	w.small.Grow(int(min(size, signed.MaxArchive+overshoot)))
+	return w
+}
 
 // add writes an entry. For the type signed.TypeLarge, content is the list of the file's pieces.
 func (w *archiveWriter) add(header tar.Header, content []byte) error {

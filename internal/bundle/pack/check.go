@@ -61,14 +61,18 @@ func (f *checkedFolder) largeSize() (size int64) {
 	return size
 }
 
-func (f *checkedFolder) checkSize() error {
-	var size int64
+// smallSize returns the size of the files that go into the archive itself.
+func (f *checkedFolder) smallSize() (size int64) {
 	for _, entry := range f.entries {
 		if !f.isLarge(entry) {
 			size += entry.Size
 		}
 	}
-	if len(f.entries) > signed.MaxEntries || size > signed.MaxUnpacked {
+	return size
+}
+
+func (f *checkedFolder) checkSize() error {
+	if len(f.entries) > signed.MaxEntries || f.smallSize() > signed.MaxUnpacked {
 		return f.archiveTooLarge(
 			fmt.Sprintf("has more than %d files or %d MiB", signed.MaxEntries, signed.MaxUnpacked>>20))
 	}

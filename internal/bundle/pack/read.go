@@ -36,7 +36,8 @@ type afterPiece func(size int64) error
 func load(ctx context.Context, checked *checkedFolder, progress func(left int64)) (*loadedFolder, error) {
 	f := &loadedFolder{
 		checkedFolder: checked, review: review{startable: map[string]bool{}},
-		archive: newArchiveWriter(), places: map[signed.Piece]place{}, typos: checked.written.Typos(),
+		archive: newArchiveWriter(checked.smallSize()), places: map[signed.Piece]place{},
+		typos:     checked.written.Typos(),
 		templates: map[string][]byte{}, untreated: map[string]bool{}, large: map[string]list.Large{},
 		variables: map[string]bool{},
 	}
