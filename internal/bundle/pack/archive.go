@@ -3,10 +3,12 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"slices"
+	"sync"
+
+	"github.com/klauspost/compress/gzip"
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/format/signed"
@@ -14,67 +16,96 @@ import (
 
 // archiveWriter builds a bundle's archive. The list of files and the large files come before all others.
 type archiveWriter struct {
-	list, large, small bytes.Buffer
-
-	zipped   *gzip.Writer // reused, because it is large
-	unpacked int64        // the bytes of content so far
+	large, small [][]byte // the compressed entries
+	smallSize    int      // the bytes in small
+	unpacked     int64    // the bytes of content so far
 }
 
-// newArchiveWriter reserves room for small files of this total size. A buffer that grows would need four times the
-// memory, before an archive that is too large is refused.
-func newArchiveWriter(size int64) *archiveWriter {
-	const overshoot = 2 << 20 // write notices the limit only after it has passed it.
-	w := &archiveWriter{zipped: gzip.NewWriter(nil)}
-	w.small.Grow(int(min(size, signed.MaxArchive+overshoot)))
-	return w
+// zippedEntry is an entry of the archive, compressed by itself. A file that has not changed then gives the same bytes
+// in the next archive, and machines need not download them again. Any gzip program reads the result as one stream.
+type zippedEntry struct {
+	data     []byte
+	isLarge  bool
+	unpacked int64
 }
 
-// add writes an entry. For the type signed.TypeLarge, content is the list of the file's pieces.
-func (w *archiveWriter) add(header tar.Header, content []byte) error {
-	if header.Typeflag == signed.TypeLarge {
-		return w.write(&w.large, header, content)
+func (w *archiveWriter) add(entry zippedEntry) {
+	w.unpacked += entry.unpacked
+	if entry.isLarge {
+		w.large = append(w.large, entry.data)
+		return
 	}
-	return w.write(&w.small, header, content)
+	w.small = append(w.small, entry.data)
+	w.smallSize += len(entry.data)
 }
 
 // finish adds the list of files, unless that is nil, and returns the archive.
 func (w *archiveWriter) finish(files *list.List) ([]byte, error) {
+	var first zippedEntry
 	if files != nil {
 		encoded, err := json.Marshal(files)
 		if err != nil {
 			return nil, err
 		}
 		header := tar.Header{Typeflag: tar.TypeReg, Name: signed.FileList, Mode: 0o644}
-		if err := w.write(&w.list, header, encoded); err != nil {
+		if first, err = zipEntry(header, encoded); err != nil {
 			return nil, err
 		}
+		w.unpacked += first.unpacked
 	}
 
-	w.zipped.Reset(&w.small)
-	if err := errors.Join(tar.NewWriter(w.zipped).Close(), w.zipped.Close()); err != nil {
+	end, err := compress((*tar.Writer).Close, 0)
+	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(w.list.Bytes(), w.large.Bytes(), w.small.Bytes()), nil
+	return bytes.Join(slices.Concat([][]byte{first.data}, w.large, w.small, [][]byte{end}), nil), nil
 }
 
-// write compresses one entry by itself. A file that has not changed then gives the same bytes in the next archive,
-// and machines need not download them again. Any gzip program reads the result as one stream.
-func (w *archiveWriter) write(section *bytes.Buffer, header tar.Header, content []byte) error {
+// zipEntry compresses one entry. For the type signed.TypeLarge, content is the list of the file's pieces.
+// It is safe for concurrent use.
+func zipEntry(header tar.Header, content []byte) (zippedEntry, error) {
 	header.Size = int64(len(content))
-	w.unpacked += header.Size
-
-	w.zipped.Reset(section)
-	files := tar.NewWriter(w.zipped)
-	if err := files.WriteHeader(&header); err != nil {
-		return err
-	}
-	for part := range slices.Chunk(content, 1<<20) {
-		if section.Len() > signed.MaxArchive {
-			return nil // The caller refuses this archive, so the rest would only cost time and memory.
-		}
-		if _, err := files.Write(part); err != nil {
+	data, err := compress(func(files *tar.Writer) error {
+		if err := files.WriteHeader(&header); err != nil {
 			return err
 		}
+		if _, err := files.Write(content); err != nil {
+			return err
+		}
+		return files.Flush()
+	}, len(content))
+	return zippedEntry{data: data, isLarge: header.Typeflag == signed.TypeLarge, unpacked: header.Size}, err
+}
+
+var errArchiveFull = errors.New("the archive is full")
+
+// compressor writes a gzip stream into memory. Its library is several times as fast as Go's own, at a similar ratio.
+type compressor struct {
+	zipper *gzip.Writer
+	output bytes.Buffer
+}
+
+// compressors saves allocations, because each has large tables.
+var compressors = sync.Pool{New: func() any { return &compressor{zipper: gzip.NewWriter(nil)} }}
+
+// Write takes the output of zipper. It stops at the archive's limit, because the rest would only cost time and memory.
+func (c *compressor) Write(data []byte) (int, error) {
+	if c.output.Len()+len(data) > signed.MaxArchive {
+		return 0, errArchiveFull
 	}
-	return errors.Join(files.Flush(), w.zipped.Close())
+	return c.output.Write(data)
+}
+
+// compress returns a gzip stream with all that write writes, which is about size bytes.
+func compress(write func(*tar.Writer) error, size int) ([]byte, error) {
+	c := compressors.Get().(*compressor)
+	defer compressors.Put(c)
+
+	c.output.Reset()
+	c.output.Grow(min(size, signed.MaxArchive)) // A buffer that grows in steps would need four times the memory.
+	c.zipper.Reset(c)
+	if err := errors.Join(write(tar.NewWriter(c.zipper)), c.zipper.Close()); err != nil {
+		return nil, err
+	}
+	return bytes.Clone(c.output.Bytes()), nil
 }

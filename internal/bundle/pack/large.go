@@ -67,6 +67,7 @@ func (f *loadedFolder) cut(entry *tar.Header, file *os.File, report afterPiece) 
 	} else if err != nil {
 		return nil, err
 	}
+	markProgram(entry, start)
 	if err := f.inspect(entry, start); err != nil {
 		return nil, err
 	}
