@@ -2,6 +2,7 @@ package pack
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/paceyaml"
+	"pace-node/internal/bundle/templates"
 	"pace-node/internal/format/signed"
 )
 
@@ -23,8 +25,11 @@ type checkedFolder struct {
 // It returns an error only if the bundle is too large, or git fails. All other problems become obstacles.
 func check(walked *walkedFolder, written paceyaml.List) (*checkedFolder, error) {
 	f := &checkedFolder{walkedFolder: walked, written: written, systems: walked.systemsFor(written)}
-	if err := f.checkSize(); err != nil {
+	if err := cmp.Or(f.checkTemplateSizes(), f.checkSize()); err != nil {
 		return nil, err
+	}
+	if err := f.git.askTheRest(); err != nil {
+		return nil, cannotPack(f.folder, err)
 	}
 	f.checkRulesEncoding()
 	if err := f.checkOtherRules(); err != nil {
@@ -82,6 +87,23 @@ func (f *checkedFolder) checkSize() error {
 		return fmt.Errorf("%s has more than %d GiB, and its largest part is %s; "+
 			"leave that out with %s, or let apply download it",
 			f.folder, signed.MaxLarge>>30, largest, ExcludeFlag(largest))
+	}
+	return nil
+}
+
+// checkTemplateSizes refuses a listed template that is too large, before any file is read.
+func (f *checkedFolder) checkTemplateSizes() error {
+	for _, entry := range f.entries {
+		tooLarge := templates.CheckSize(entry.Name, entry.Size)
+		if tooLarge == nil || !strings.HasSuffix(entry.Name, list.TemplateSuffix) {
+			continue
+		}
+		for _, written := range f.written.Files {
+			if strings.HasPrefix(entry.Name+"/", sourceOf(written)+"/") {
+				f.refuseEntry(written.Line, tooLarge)
+				return f.obstacles
+			}
+		}
 	}
 	return nil
 }

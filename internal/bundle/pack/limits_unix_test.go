@@ -68,3 +68,18 @@ func TestALoopOfLinksIsNoMissingFile(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestAHugeTemplateIsRefusedOnlyIfListed(t *testing.T) {
+	for from, isListed := range map[string]bool{"etc/a.tmpl": true, "./etc/": true, "et": false} {
+		folder := bundletest.Folder(t, files{
+			"pace.yaml": "files: [{from: " + from + ", to: /etc/app}]\n", "etc/a.tmpl": "", "et": "", "video": video,
+		})
+		check(t, os.Truncate(filepath.Join(folder, "etc/a.tmpl"), 5<<20))
+
+		hasRead := false
+		reads := func(int64) { hasRead = true }
+		_, err := pack.ForOperator(context.Background(), folder, pack.Filter{}, pack.Operator{Progress: reads})
+		equal(t, err != nil && strings.Contains(err.Error(), "etc/a.tmpl"), isListed)
+		equal(t, hasRead, !isListed)
+	}
+}

@@ -4,8 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-
-	"pace-node/internal/fleet"
 )
 
 // openedFolder is a folder whose files can be listed and read.
@@ -14,13 +12,12 @@ type openedFolder struct {
 	folder     string   // an absolute path without links
 	root       *os.Root // reads files, and follows no link out of the folder
 	git        checkout
-	origin     fleet.Origin
 	filter     *matcher
 	knowsModes bool // as in request
 	forRun     bool
 }
 
-// open validates a request, and asks git about its folder. The caller must close the result's root.
+// open validates a request, and asks git about its folder. The caller must close the result.
 func open(r request) (*openedFolder, error) {
 	filter, err := newMatcher(r.filter, r.folder)
 	if err != nil {
@@ -38,13 +35,19 @@ func open(r request) (*openedFolder, error) {
 	}
 
 	f := &openedFolder{folder: folder, filter: filter, knowsModes: r.knowsModes, forRun: r.forRun}
-	if f.origin, err = f.git.open(folder); err != nil {
-		return nil, cannotPack(folder, err)
-	}
 	if f.root, err = os.OpenRoot(folder); err != nil {
 		return nil, cannotPack(folder, err)
 	}
+	if err := f.git.open(folder); err != nil {
+		f.close()
+		return nil, cannotPack(folder, err)
+	}
 	return f, nil
+}
+
+func (f *openedFolder) close() {
+	f.root.Close()
+	f.git.close()
 }
 
 // absolutePath returns an absolute path in which no link is resolved, not even a link in the working directory's path.

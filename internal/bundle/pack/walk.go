@@ -138,11 +138,13 @@ func (f *openedFolder) enterRepository(folder, name string) error {
 	}
 
 	// The outer repository does not report changed files in a submodule, so ask the submodule. See hasChanges.
-	if f.git.file(name).mode == gitSubmodule && !f.origin.Uncommitted {
-		f.origin.Uncommitted, err = r.hasChanges()
-		if err != nil {
+	if f.git.file(name).mode == gitSubmodule {
+		f.git.askLater(func() (err error) {
+			if !f.git.origin.Uncommitted {
+				f.git.origin.Uncommitted, err = r.hasChanges()
+			}
 			return err
-		}
+		})
 	}
 	return f.git.add(r, name+"/")
 }
