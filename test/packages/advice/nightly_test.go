@@ -46,7 +46,7 @@ var troubles = []trouble{
 	{name: "cut invite left alone", unpinned: true, arrange: func(w *world) {
 		w.settings = "PACE_JOIN=" + w.newInvite()
 		w.fails("sudo " + w.settings[:60] + aptInstall)
-		w.printed += "\n" + w.machine.Run("apt-get -qy install").Output
+		w.printed += "\n" + w.machine.Try("apt-get -qy install").Fails().Output
 	}},
 	{name: "pin and invalid seed", arrange: func(w *world) {
 		w.settings = w.pinned() + " PACE_FLEET_SEED=" + voterAddress
@@ -178,7 +178,10 @@ var troubles = []trouble{
 		w.fails("sudo pacectl join " + w.revokedInvite())
 	}},
 	{name: "revoked invite with labels", check: "join-failing", arrange: func(w *world) {
-		w.install(w.pinned(), "PACE_JOIN="+w.revokedInvite("--label=role=web"))
+		invite := w.revokedInvite("--label=role=web")
+		w.voter.Run("systemctl stop pace-node") // Its refusal would fail the install.
+		w.install(w.pinned(), "PACE_JOIN="+invite)
+		w.voter.Run("systemctl start pace-node")
 	}},
 	{name: "invite with a private address", routed: true, check: "invite-failed",
 		otherCases: []string{"On 172.31.0.1", "--proxy="}, arrange: func(w *world) {
