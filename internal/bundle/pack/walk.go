@@ -139,7 +139,7 @@ func (f *openedFolder) enterRepository(folder, name string) error {
 
 	// The outer repository does not report changed files in a submodule, so ask the submodule. See hasChanges.
 	if f.git.file(name).mode == gitSubmodule {
-		f.git.askLater(func() (err error) {
+		f.git.askLater(name+"/", func() (err error) {
 			if !f.git.origin.Uncommitted {
 				f.git.origin.Uncommitted, err = r.hasChanges()
 			}
