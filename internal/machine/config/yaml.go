@@ -29,7 +29,9 @@ func ReadMapping(data []byte, most int) ([]*yaml.Node, error) {
 	if len(data) > most {
 		return nil, fmt.Errorf("the file is larger than %d MiB", most>>20)
 	}
-	text := bytes.TrimSuffix(textfile.Decode(data), []byte("\x1a")) // cmd.exe's copy ends a file with Ctrl-Z.
+	// Drop what joining files leaves: a byte order mark before a line, and the final Ctrl-Z of cmd.exe's copy.
+	text := bytes.ReplaceAll(textfile.Decode(data), []byte("\n"+textfile.UTF8Mark), []byte("\n"))
+	text = bytes.TrimSuffix(text, []byte("\x1a"))
 	if err := cmp.Or(checkCharacters(text), textfile.CheckEnd(data)); err != nil {
 		return nil, err
 	}

@@ -192,3 +192,10 @@ func TestYAMLMayEndWithCtrlZ(t *testing.T) {
 		t.Errorf("got %v, %v", nodes, err)
 	}
 }
+
+func TestJoinedYAMLFilesMayEachHaveAByteOrderMark(t *testing.T) {
+	nodes, err := ReadMapping([]byte("\ufeffa: b\r\n\ufeff# more\r\nc: d\r\n\ufeffe: f\r\n\x1a"), MaxFile)
+	if err != nil || len(nodes) != 6 || nodes[4].Value != "e" || nodes[4].Line != 4 {
+		t.Errorf("got %v, %v", nodes, err)
+	}
+}
