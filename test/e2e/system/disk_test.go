@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"pace-node/test/lab"
@@ -116,6 +117,12 @@ func TestStartOnADiskThatCanCreateNoFile(t *testing.T) {
 			raised, err := n.TryMetric(`pace_condition{id="state-dir-nearly-full",severity="warning"}`)
 			return raised == 1, err
 		})
+		for _, command := range []string{"status", "doctor"} { // They must name the cause, and not advise an install.
+			_, err := n.Try(command)
+			if out := fmt.Sprint(err); !strings.Contains(out, "df -i") || strings.Contains(out, "--install-service") {
+				t.Errorf("%s: %s", command, out)
+			}
+		}
 	}
 	lan.Host().Node("cedar").Start().Becomes("pending") // The voter takes its join request.
 
