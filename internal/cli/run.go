@@ -242,6 +242,9 @@ func packForRun(s *session.Session, folder string, filter *pack.Filter) (_ *pack
 		return nil, err
 	}
 	packed, err := pack.ForRun(folder, *filter)
+	if s.Ctx.Err() != nil {
+		return nil, interrupted("Nothing was run.")
+	}
 	if obstacles, listed := errors.AsType[pack.Obstacles](err); listed {
 		return nil, ui.UsageError("Nothing was run. "+excludeHint,
 			"cannot pack %s: %s", folder, strings.Join(obstacles.Texts(), "; "))

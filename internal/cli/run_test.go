@@ -1,12 +1,15 @@
 package cli
 
 import (
+	"context"
 	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"pace-node/internal/api"
+	"pace-node/internal/bundle/pack"
 	"pace-node/internal/cli/runclient"
 	"pace-node/internal/cli/session"
 )
@@ -30,4 +33,14 @@ func TestRunStopsCatchingSignalsAfterTheThird(t *testing.T) {
 			t.Error("a fourth Ctrl-C would have no effect")
 		}
 	})
+}
+
+func TestInterruptedPackingDoesNotBlameTheNode(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	interrupt()
+
+	_, err := packForRun(&session.Session{Ctx: ctx}, t.TempDir(), &pack.Filter{})
+	if err == nil || api.FailureOf(err).Code != api.CodeInterrupted {
+		t.Errorf("got %v", err)
+	}
 }
