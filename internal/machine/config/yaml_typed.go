@@ -26,7 +26,9 @@ var (
 	windowsPath = lazy.Regexp(`(^|[\s=;:,('>]|\\")([C-Zc-z]:|\\\\[\w.$-]{2,}|HK[A-Z_]+:?)` +
 		`\\([nrt][a-z\d]|t(\\[^t]|$)|[^\Wnrtx]([\w\\.-]|$)|x[^01])`)
 	// relativePath matches a backslash after a dot or a variable. Within a text, a line may well end with either.
-	relativePath = lazy.Regexp(`^` + pathStart + `\\n[a-z]|(^|[\s=;,('>]|\\")` + pathStart + `\\t[a-z]`)
+	// So there, \n matches only before the name of a file, as in %TEMP%\new.txt.
+	relativePath = lazy.Regexp(`^` + pathStart + `\\n[a-z]|(^|[\s=;,('>]|\\")` + pathStart +
+		`\\(t[a-z]|n[a-z][\w-]*\.(exe|msi|cmd|bat|ps1|txt|log|ini|conf|config|json|xml|zip)\b)`)
 	// halfEscaped matches a text that is one path, in which only some backslashes are doubled, as in C:\\shop\temp.
 	halfEscaped = lazy.Regexp(`^[A-Za-z]:(\\\\|/)[^=:]*[^\\=:]\\[tn][a-z][^=:]*$`)
 	// oddEscape matches an escape that is rather the start of a word, as in \bin and \root, or a shell's \033 and "\ ".
