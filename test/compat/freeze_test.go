@@ -79,6 +79,9 @@ func (s *site) freeze() {
 
 	time.Sleep(5 * time.Minute) // The learner saves its copy, and the leader its results.
 	s.Now(s.upToDate(s.voter, s.secondVoter, s.learner))
+	if format := s.voter.API().Manager.View().FormatInUse(); *frozen.Version != "" && format != fleet.Format {
+		s.Fatalf("this fleet is in format %d; let it use what is new in format %d", format, fleet.Format)
+	}
 	documents := s.documents()
 	dropPassing(documents)
 	encoded, err := json.MarshalIndent(shown{At: time.Now().UTC(), Documents: documents}, "", " ")

@@ -87,11 +87,19 @@ type site struct {
 func newSite(base *sim.Sim, folder string) *site {
 	s := &site{Sim: base, folder: folder, applies: map[string][]string{}}
 	s.key = s.testKey("ops")
-	s.voter = s.add()
-	s.secondVoter = s.add()
+
+	var forVoters []sim.Option
+	if s.hasHelper() {
+		forVoters = append(forVoters, s.installHelper())
+	}
+	s.voter = s.add(forVoters...)
+	s.secondVoter = s.add(forVoters...)
 	s.learner = s.add()
 	return s
 }
+
+// hasHelper is false for the first version's folder, which was frozen without one.
+func (s *site) hasHelper() bool { return filepath.Base(s.folder) != "0.1.0" }
 
 // testKey returns a signing key that anybody can derive from its name.
 func (s *site) testKey(name string) bundletest.Key {
@@ -101,13 +109,14 @@ func (s *site) testKey(name string) bundletest.Key {
 	return bundletest.Key{Signer: signer, Public: signed.Key{PublicKey: signer.PublicKey(), Comment: name}}
 }
 
-func (s *site) add() *sim.Machine {
-	return s.New(sim.Provisioner, func(c *node.Config) {
+func (s *site) add(options ...sim.Option) *sim.Machine {
+	recordApplies := func(c *node.Config) {
 		name := c.Settings.Name
 		c.Bundles.Exec = func(_ context.Context, script string, env []string, _ io.Writer) error {
 			return s.apply(name, script, env)
 		}
-	})
+	}
+	return s.New(append([]sim.Option{sim.Provisioner, recordApplies}, options...)...)
 }
 
 // apply stands in for a bundle's script. It reads a file of the bundle, and the secret.

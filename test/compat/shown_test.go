@@ -36,6 +36,7 @@ func (s *site) documents() map[string]any {
 		"invites": sim.Ask(s.voter, api.ListInvites, api.None{}),
 		"secrets": sim.Ask(s.voter, api.ListSecrets, api.None{}),
 		"signers": sim.Ask(s.voter, api.GetSigners, api.None{}),
+		"helper":  sim.Ask(s.voter, api.GetHelper, api.None{}),
 		"metrics": metrics,
 		"learner": s.learnersOwn(),
 	})
