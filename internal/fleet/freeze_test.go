@@ -18,6 +18,7 @@ import (
 
 const (
 	randomHistories = 40
+	helperHistories = 30
 	randomSteps     = 100
 	randomMachines  = 5
 )
@@ -39,6 +40,9 @@ func recordRules(t *testing.T) frozenRules {
 	r.history("examples", r.tryExamples)
 	for i := range randomHistories {
 		r.history(fmt.Sprint("random history ", i), r.playRandomly)
+	}
+	for i := range helperHistories {
+		r.history(fmt.Sprint("history of helpers ", i), r.playHelpers)
 	}
 
 	r.fill("invites", MaxInvites, func(n int) Command { return invite(n, 1) })
@@ -270,6 +274,29 @@ func (r *recorder) playRandomly() {
 			c = pick(r, fields...).with(r.random.Int64N(3))
 		}
 		r.commit(c)
+	}
+}
+
+// playHelpers lets two voters' helpers answer, while an operator edits, moves and ends them.
+func (r *recorder) playHelpers() {
+	maybe := func() bool { return pick(r, false, true) }
+	rarely := func() bool { return pick(r, false, false, false, true) }
+	for number := range uint64(randomSteps) {
+		r.now++
+		machine := id(1 + r.random.IntN(2))
+		copyOf := Helper{Voter: id(r.random.IntN(2)), Version: pick(r, "a", "b")}
+		answer := Answer{
+			Number: number / 2, Voter: copyOf.Voter, Version: copyOf.Version, Name: pick(r, "a", "b"),
+			Changed: rarely(), Asked: maybe(), Rescued: rarely(), Differs: maybe(), ExpiredAt: pick(r, 0, 0, r.now),
+		}
+		answered := SetProvision{ID: machine, Provision: Provision{ConfigDigest: "a", Answer: answer}}
+		vacant := Helper{Vacancy: pick(r, HelperEnded, HelperLost, HelperLeftOver)}
+
+		r.commit(NewCommand(pick[Payload](r,
+			answered, answered, answered, MissApply{ID: machine},
+			SetHelper{Helper: copyOf, Chosen: maybe(), Differs: maybe(), Accept: rarely()},
+			pick[Payload](r, SetHelper{Helper: vacant}, SetHelper{Helper: copyOf, Chosen: true}),
+		), by, r.now))
 	}
 }
 

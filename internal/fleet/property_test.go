@@ -18,6 +18,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	if n == 1 {
 		provision.LastError = "its own"
 	}
+	answer := Answer{Number: uint64(variant), Voter: id(0), Name: provision.LastError, Changed: variant < 4}
 	limited := release(Bundle{Serial: int64(2 + variant), Digest: "secret"})
 	limited.Only = Selector{id(n)}
 	carried := []Part{{PushChange(1), StopsAll}, {Change{Kind: OfLabel, Name: "00", Value: "secret"}, StopsNobody}}
@@ -50,6 +51,9 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Set{Name: SettingPerSource, Value: fmt.Sprint(variant)},
 		AppendSignerList{Signed: id(n), Keep: variant - 1, Replace: n == 0},
 		SetProvision{ID: id(n), Provision: provision},
+		SetHelper{Helper: Helper{Voter: id(n), Version: text(variant)}, Chosen: variant == 1, Accept: variant == 2},
+		SetProvision{ID: id(n), Provision: Provision{ConfigDigest: "a", Answer: answer}},
+		MissApply{ID: id(n)},
 		Audit{What: "secret"},
 		AuditMany{What: "secret", Machines: both},
 
@@ -78,6 +82,16 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		commands = append(commands, cmd(payload))
 	}
 	return commands
+}
+
+// Without an example, "make freeze" could not record a kind, and the tests of this file would miss it.
+func TestEveryKindHasAnExample(t *testing.T) {
+	examples := append(commandsFor(1, 1, 0), cmd(Create{}), cmd(empty{}))
+	for _, k := range kinds {
+		if !slices.ContainsFunc(examples, func(c Command) bool { return c.Kind() == k.name }) {
+			t.Errorf("commandsFor has no command of the kind %q", k.name)
+		}
+	}
 }
 
 // applyEverywhere applies a command to the leader, a restarted voter and learner 1, and checks that they agree.
