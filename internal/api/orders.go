@@ -100,6 +100,7 @@ type HelperRequest struct {
 // HelperVersion is the version of a voter's helper; see fleet.Helper.
 type HelperVersion struct {
 	Version string `json:"version"`
+	Outline string `json:"outline,omitempty"` // see fleet.SetHelper; a HelperReply has none
 }
 
 // HelperReply has the helper's answer, or its failure.

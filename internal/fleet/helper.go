@@ -9,6 +9,9 @@ import "cmp"
 // helperFormat is the first format that has the record of the helper, and the origins of answers.
 const helperFormat = 2
 
+// maxOutline limits SetHelper.Outline, in bytes.
+const maxOutline = 512
+
 // Helper names one voter's helper. The fleet's record is zero until a voter gets a helper.
 type Helper struct {
 	Voter string `json:"voter,omitempty"` // an id
@@ -42,6 +45,9 @@ func (h Helper) check() *refusal {
 // Helper returns the record of the fleet's helper.
 func (v *View) Helper() Helper { return v.data.Helper }
 
+// HelperOutline returns SetHelper.Outline for the fleet's helper. Only voters hold it.
+func (v *View) HelperOutline() string { return v.data.HelperOutline }
+
 // CanRecordHelper reports whether every member can read the record. Until then, each leader runs its own helper.
 func (v *View) CanRecordHelper() bool { return v.WriteFormat() >= helperFormat }
 
@@ -63,6 +69,8 @@ func (v *View) HasLostHelper() bool {
 // SetHelper replaces the record of the fleet's helper.
 type SetHelper struct {
 	Helper Helper `json:"helper"`
+	// Outline lets the leader compare another copy with this helper, even after its voter is lost.
+	Outline string `json:"outline,omitempty"`
 	// Chosen is set by "pacectl helper VOTER", which ends every doubt about stand-ins.
 	Chosen bool `json:"chosen,omitempty"`
 	// Differs goes with Chosen, if that voter's code is known to differ from the code of the former record.
@@ -71,9 +79,20 @@ type SetHelper struct {
 	Accept bool `json:"accept,omitempty"`
 }
 
+func (c SetHelper) shortened() Payload {
+	c.Outline = fit(c.Outline, maxOutline)
+	return c
+}
+
+func (c SetHelper) redacted() Payload {
+	c.Outline = ""
+	return c
+}
+
 func (c SetHelper) apply(tx *transaction) *refusal {
 	old := tx.Helper()
 	tx.data.Helper = c.Helper
+	tx.data.HelperOutline = c.Outline
 	tx.result.Changed |= ChangedProgress
 
 	hasMoved := c.Helper.Voter != "" && c.Helper.Voter != old.Voter
@@ -100,7 +119,7 @@ func (c SetHelper) apply(tx *transaction) *refusal {
 	for _, m := range changed {
 		tx.put(m)
 	}
-	return c.Helper.check()
+	return cmp.Or(c.Helper.check(), checkText("helper's outline", c.Outline, maxOutline))
 }
 
 // originOf returns the origin of m's values after the command. old is the fleet's record before it.

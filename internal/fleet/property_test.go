@@ -51,7 +51,10 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Set{Name: SettingPerSource, Value: fmt.Sprint(variant)},
 		AppendSignerList{Signed: id(n), Keep: variant - 1, Replace: n == 0},
 		SetProvision{ID: id(n), Provision: provision},
-		SetHelper{Helper: Helper{Voter: id(n), Version: text(variant)}, Chosen: variant == 1, Accept: variant == 2},
+		SetHelper{
+			Helper:  Helper{Voter: id(n), Version: text(variant)},
+			Outline: "secret", Chosen: variant == 1, Accept: variant == 2,
+		},
 		SetProvision{ID: id(n), Provision: Provision{ConfigDigest: "a", Answer: answer}},
 		MissApply{ID: id(n)},
 		Audit{What: "secret"},

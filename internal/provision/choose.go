@@ -13,6 +13,7 @@ import (
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/helper"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/slicesx"
 	"pace-node/internal/util/suggest"
@@ -174,21 +175,21 @@ func (l *leader) planChoice(ctx context.Context, r api.HelperChoice) (change fle
 		return change, "", api.Refuse("the fleet has no helper", "For details, run: pacectl helper")
 
 	case r.Accept:
+		change, err = l.readChosen(ctx, view, recorded.Voter)
 		change.Accept = true
-		change.Helper, err = l.readChosen(ctx, view, recorded.Voter)
 		return change, "The machines' values now count as those of the helper on " + l.name(recorded.Voter) + ".", err
 	}
 
+	change, err = l.readChosen(ctx, view, r.Voter)
 	change.Chosen = true
-	change.Helper, err = l.readChosen(ctx, view, r.Voter)
-	change.Differs = l.helpers.areKnownToDiffer(view.Helper(), change.Helper)
+	change.Differs = helper.OutlinesDiffer(view.HelperOutline(), change.Outline)
 	return change, "The fleet uses the helper on " + l.name(r.Voter) + ".", err
 }
 
 // readChosen reads the helper of a voter that an operator has named.
-func (l *leader) readChosen(ctx context.Context, view *fleet.View, id string) (fleet.Helper, error) {
+func (l *leader) readChosen(ctx context.Context, view *fleet.View, id string) (fleet.SetHelper, error) {
 	if err := l.checkOnlineVoter(view, id); err != nil {
-		return fleet.Helper{}, err
+		return fleet.SetHelper{}, err
 	}
 	chosen, err := l.readHelper(ctx, id)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {

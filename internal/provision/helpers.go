@@ -247,12 +247,13 @@ func (h *Helpers) stateOf(view *fleet.View, id string) (isAble, isAwaited bool) 
 	return false, time.Since(h.unableSince[id]) < standInAfter && isVoter(view, id)
 }
 
-// areKnownToDiffer reports whether two voters have announced these versions, with different code.
-func (h *Helpers) areKnownToDiffer(a, b fleet.Helper) bool {
-	first, _ := h.offerOf(a.Voter)
-	second, _ := h.offerOf(b.Voter)
-	areCurrent := first.Version == a.Version && second.Version == b.Version
-	return areCurrent && len(first.Digests.DifferingParts(second.Digests)) > 0
+// isKnownToDiffer reports whether a stand-in has announced this version, with other code than the fleet's helper.
+func (h *Helpers) isKnownToDiffer(view *fleet.View, standIn fleet.Helper) bool {
+	offer, _ := h.offerOf(standIn.Voter)
+	if standIn.Voter == view.Helper().Voter || offer.Version != standIn.Version {
+		return false
+	}
+	return helper.OutlinesDiffer(view.HelperOutline(), offer.Digests.Outline())
 }
 
 // hasRefused reports whether a machine is online, and has announced that it has no helper that can be used.

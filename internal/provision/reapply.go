@@ -51,7 +51,7 @@ func (l *leader) recheckHelper(ctx context.Context) {
 		return
 	}
 	if current, err := l.readHelper(ctx, voter); err == nil {
-		l.helpers.noteRepair(voter, current.Version)
+		l.helpers.noteRepair(voter, current.Helper.Version)
 		l.Changed()
 	}
 }

@@ -66,18 +66,18 @@ func (l *leader) updateRecord(seen string) error {
 		return nil
 	}
 	// An announcement or an answer may be older than the record, so ask the voter for its present version.
+	change := fleet.SetHelper{Helper: wanted}
 	if wanted.Voter != "" {
 		var err error
-		if wanted, err = l.readHelper(l.termCtx, wanted.Voter); err != nil {
+		if change, err = l.readHelper(l.termCtx, wanted.Voter); err != nil {
 			return err
 		}
 	}
-	if wanted == l.node.View().Helper() {
+	if change.Helper == l.node.View().Helper() {
 		return nil
 	}
 	self, _ := l.node.View().Member(l.node.ID())
-	command := fleet.NewCommand(fleet.SetHelper{Helper: wanted}, self.Key.String(), time.Now().Unix())
-	return l.node.Propose(l.termCtx, command)
+	return l.node.Propose(l.termCtx, fleet.NewCommand(change, self.Key.String(), time.Now().Unix()))
 }
 
 // wantedRecord returns what the fleet should record, without a version, and whether the record may need a change.
@@ -140,15 +140,16 @@ func (l *leader) hasLeftOverHelper(view *fleet.View) bool {
 	return status.Wants && status.ConfigDigest != "" && self.Provision.ConfigDigest == ""
 }
 
-// readHelper has a voter read its helper again. It fails unless that helper can be used.
-func (l *leader) readHelper(ctx context.Context, voter string) (fleet.Helper, error) {
+// readHelper has a voter read its helper again, and returns the command that would record it.
+// It fails unless that helper can be used.
+func (l *leader) readHelper(ctx context.Context, voter string) (fleet.SetHelper, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	answer, err := api.OrderHelperVersion.Send(ctx, l.node, voter, api.None{})
 	if err == nil && !isVersion(answer.Version) {
 		err = api.ErrInvalidAnswer
 	}
-	return fleet.Helper{Voter: voter, Version: answer.Version}, err
+	return fleet.SetHelper{Helper: fleet.Helper{Voter: voter, Version: answer.Version}, Outline: answer.Outline}, err
 }
 
 // forgetRemovedHelper drops a helper's failures and deferrals once the fleet has no helper, because no job would ever

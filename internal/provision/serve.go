@@ -51,7 +51,7 @@ func (s *Service) ReadHelperVersion(ctx context.Context, _ api.None) (api.Helper
 	if err != nil {
 		return api.HelperVersion{}, api.Refuse(err.Error(), "")
 	}
-	return api.HelperVersion{Version: version}, nil
+	return api.HelperVersion{Version: version, Outline: s.helpers.Own().Digests.Outline()}, nil
 }
 
 // RunHelper implements api.HelperOrders. This voter's --provision-workers and --provision-deny hold, whoever leads.

@@ -161,6 +161,26 @@ func TestRestoredVoterWithTheHelperNeedsOneCommand(t *testing.T) {
 	})
 }
 
+func TestRestoredVoterWithAnEditedHelperMakesMachinesOutdated(t *testing.T) {
+	runWithCopies(t, 1, 1, func(s *copiesSite) {
+		alder, web := s.hosts[0], s.hosts[1]
+		s.giveCopies(0, alder)
+		backup := alder.Backup()
+		alder.Stop()
+		s.editScript("port 8080", alder)
+		s.restore(backup, web)
+		s.resume()
+
+		s.wantExit(s.follow(s.wantWarning("helper-not-chosen")), 0)
+		s.wait(noticeTime)
+		s.wantOutdated(web)
+
+		s.wantExit(s.follow(s.wantWarning("values-outdated")), 0)
+		s.Equal(storedSetting(web, "port"), "8080")
+		s.wantNoHelperProblem()
+	})
+}
+
 // runWithFormerVoter runs f on a machine that was a voter with a helper, and now has a fleet of its own.
 // That helper signs for any machine, and must not have run since.
 func runWithFormerVoter(t *testing.T, depart func(*copiesSite, *host), f func(s *copiesSite, former *host)) {
