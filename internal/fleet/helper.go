@@ -73,7 +73,7 @@ type SetHelper struct {
 	Outline string `json:"outline,omitempty"`
 	// Chosen is set by "pacectl helper VOTER", which ends every doubt about stand-ins.
 	Chosen bool `json:"chosen,omitempty"`
-	// Differs goes with Chosen, if that voter's code is known to differ from the code of the former record.
+	// Differs goes with Chosen, unless that voter's code is known to equal the code of the former record.
 	Differs bool `json:"differs,omitempty"`
 	// Accept is set by "pacectl helper --accept". All values then count as those of this version.
 	Accept bool `json:"accept,omitempty"`
@@ -125,6 +125,11 @@ func (c SetHelper) apply(tx *transaction) *refusal {
 // originOf returns the origin of m's values after the command. old is the fleet's record before it.
 func (c SetHelper) originOf(m *Member, old Helper) ValuesOrigin {
 	origin := m.Origin
+	if answer := m.Provision.Answer; origin.Voter == "" && answer.Voter != "" { // A learner's snapshot has no origin.
+		origin.setHelper(answer.helper())
+		origin.Name = answer.Name
+	}
+
 	switch {
 	case c.Helper.Vacancy == HelperEnded:
 		origin.StandIn = ""

@@ -182,7 +182,8 @@ func (l *leader) planChoice(ctx context.Context, r api.HelperChoice) (change fle
 
 	change, err = l.readChosen(ctx, view, r.Voter)
 	change.Chosen = true
-	change.Differs = helper.OutlinesDiffer(view.HelperOutline(), change.Outline)
+	// A fleet that was recovered on a learner has no outline, so nothing shows that the code is equal.
+	change.Differs = view.HelperOutline() == "" || helper.OutlinesDiffer(view.HelperOutline(), change.Outline)
 	return change, "The fleet uses the helper on " + l.name(r.Voter) + ".", err
 }
 

@@ -181,6 +181,26 @@ func TestRestoredVoterWithAnEditedHelperMakesMachinesOutdated(t *testing.T) {
 	})
 }
 
+func TestLearnerThatRecoversWithAnotherHelperIsOutdated(t *testing.T) {
+	runWithCopies(t, 1, 1, func(s *copiesSite) {
+		alder, web := s.hosts[0], s.hosts[1]
+		s.giveCopies(0, alder)
+		s.giveCopy(web, s.newCopy(0))
+		s.editScript("port 8080", web)
+		s.Allow("") // A fleet that has lost its voter has reason to warn.
+		alder.Stop()
+		s.wait(time.Minute)
+		s.Must(web.Recover())
+		s.Soon(web.Leads)
+
+		sim.Ask(web.Machine, api.ChooseHelper, api.HelperChoice{Voter: web.ID()})
+		s.Must(web.Resume())
+		s.wait(noticeTime)
+		s.Equal(storedSetting(web, "port"), "80")
+		s.Equal(web.StatusOf(web.Machine).ValuesOutdated != "", true)
+	})
+}
+
 // runWithFormerVoter runs f on a machine that was a voter with a helper, and now has a fleet of its own.
 // That helper signs for any machine, and must not have run since.
 func runWithFormerVoter(t *testing.T, depart func(*copiesSite, *host), f func(s *copiesSite, former *host)) {
