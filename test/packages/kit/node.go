@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"pace-node/internal/api"
 )
 
 const (
@@ -47,6 +49,23 @@ func (h *Host) AwaitNode(want Node) {
 	Poll(h.t, fmt.Sprint(want), func() (string, bool) {
 		got := h.Node()
 		return fmt.Sprint(got), got == want
+	})
+}
+
+// Revision returns how many changes the node's copy of the fleet's state has.
+func (h *Host) Revision() uint64 {
+	h.t.Helper()
+	var node api.NodeStatus
+	Must(h.t, json.Unmarshal([]byte(h.Run("pacectl node --json").Output), &node))
+	return node.View.Revision
+}
+
+// AwaitRevision waits until the node has at least this revision.
+func (h *Host) AwaitRevision(want uint64) {
+	h.t.Helper()
+	Poll(h.t, fmt.Sprintf("revision %d on host %d", want, h.Number), func() (string, bool) {
+		got := h.Revision()
+		return fmt.Sprint("revision ", got), got >= want
 	})
 }
 

@@ -15,6 +15,10 @@ import (
 func (w *world) recoverOnLearner() {
 	const newAddress = "10.79.0.4"
 
+	// An earlier step has removed a voter. A learner that still tries to reach that voter hears of the removal late.
+	// Recovering on such a learner would bring the machine back, and "recover --confirm" would wait for it.
+	w.only443.AwaitRevision(w.voter.Revision())
+
 	w.does("echo thursday-password | pacectl secret set password --all")
 	w.push("thursday")
 	lost := w.voter.Node()
