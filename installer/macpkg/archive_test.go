@@ -347,9 +347,9 @@ func TestUniversal(t *testing.T) {
 	if err != nil || prog.hostArchitectures() != "x86_64,arm64" {
 		t.Errorf("%+v, %v", prog, err)
 	}
-	// Go 1.26 needs macOS 12.
-	if prog.minimum != "12.0" {
-		t.Errorf("the oldest macOS is %s: docs/install/macos.md says 12", prog.minimum)
+	// Go 1.27 needs macOS 13.
+	if prog.minimum != "13.0" {
+		t.Errorf("the oldest macOS is %s: docs/install/macos.md says 13", prog.minimum)
 	}
 	for name, thin := range map[string][][]byte{
 		"none": nil, "twice": {arm64, arm64}, "a script": {[]byte("#!/bin/sh\n")}, "itself": {b},

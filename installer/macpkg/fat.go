@@ -87,7 +87,7 @@ func Universal(thin ...[]byte) ([]byte, error) {
 // program describes a universal binary's requirements.
 type program struct {
 	archs   []string // as hostArchitectures spells them
-	minimum string   // the oldest macOS that every slice starts on, as 12.0
+	minimum string   // the oldest macOS that every slice starts on, as 13.0
 }
 
 // inspect reads a universal binary. It rejects unsigned arm64 code, which macOS does not run.

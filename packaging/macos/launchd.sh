@@ -8,9 +8,9 @@ launchd_runs() { launchctl print system >/dev/null 2>&1; }
 
 loaded() { launchctl print "system/$1" >/dev/null 2>&1; }
 
-# disabled succeeds after `launchctl disable`. Before macOS 13, launchctl prints "true" for that.
+# disabled succeeds after `launchctl disable`.
 disabled() {
-	launchctl print-disabled system 2>/dev/null | grep -E "\"$1\" => (disabled|true)" >/dev/null
+	launchctl print-disabled system 2>/dev/null | grep -F "\"$1\" => disabled" >/dev/null
 }
 
 # boot_out LABEL: stops the daemon and waits for it. Ignores the status of bootout, which fails if the daemon is slow.

@@ -60,10 +60,10 @@ func (l launchd) inspect(ctx context.Context, name string) (loaded, running bool
 	return err == nil, strings.Contains(out, "state = running")
 }
 
-// disabled reports whether launchd has disabled the daemon. Before macOS 13, launchctl printed "true" for that.
+// disabled reports whether launchd has disabled the daemon.
 func (l launchd) disabled(ctx context.Context, name string) bool {
 	out, _ := l.run(ctx, launchctl, "print-disabled", "system")
-	return strings.Contains(out, `"`+name+`" => disabled`) || strings.Contains(out, `"`+name+`" => true`)
+	return strings.Contains(out, `"`+name+`" => disabled`)
 }
 
 func (l launchd) Lookup(name string) (exists, ours bool) {

@@ -87,7 +87,8 @@ func (m *fakeMac) run(_ context.Context, tool string, args ...string) (out strin
 	case action == "print":
 		return "state = running", nil
 	case action == "print-disabled":
-		return fmt.Sprintf(`"io.pace.node.other" => disabled "io.pace.node" => %v`, m.disabled), nil
+		state := map[bool]string{true: "disabled", false: "enabled"}[m.disabled]
+		return fmt.Sprintf(`"io.pace.node.other" => disabled "io.pace.node" => %s`, state), nil
 	case action == "enable", action == "disable":
 		m.disabled = action == "disable"
 	case action == "bootstrap":
