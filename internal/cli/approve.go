@@ -14,7 +14,6 @@ import (
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
-	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/machine/config"
@@ -241,7 +240,7 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 		return nil, err
 	}
 
-	change := signed.LabelChange{LabelEdit: fleet.LabelEdit{Assign: with.labels}, Selector: []string{request.ID}}
+	change := signed.LabelChange{Assign: with.labels, Selector: []string{request.ID}}
 	noteAll(s, review.SecretsByLabels(f, []member{{ID: request.ID, Name: requestName(request)}}, change.LabelEdit))
 	requests, err := with.signer.Requests(s, f, change, []member{{ID: request.ID}})
 	if err != nil {

@@ -157,7 +157,7 @@ func (l *List) enqueue(now time.Time, r *Request, f *FleetState, entropy func([]
 		if refused != nil {
 			return refused.result()
 		}
-		row = &entry{Row: Row{ID: r.ID, Key: r.Key, Decision: Waiting}, first: now, network: limit.Source(r.Source)}
+		row = &entry{ID: r.ID, Key: r.Key, Decision: Waiting, first: now, network: limit.Source(r.Source)}
 		l.entries = append(l.entries, row)
 		if victim != nil {
 			result.Evicted = victim.RowID()

@@ -33,7 +33,7 @@ func onDesktop(t *testing.T, test func(*testing.T, *desktop)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &desktop{machine: newMachine(t, ""), boot: "first"}
 		d.file = d.key.Bundle(t, fleet, 2, files{"ready": "", "apply": "", "check": ""})
-		d.options = executor.Options{Power: d, ForTests: executor.ForTests{Exec: d.exec}}
+		d.options = executor.Options{Power: d, Exec: d.exec}
 		d.reboot()
 		test(t, d)
 	})

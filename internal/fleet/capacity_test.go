@@ -59,7 +59,7 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 			s.view.Rollout().Skips = slices.Repeat([]Skip{{PushChange(1), "env=staging"}}, maxSkips)
 		}},
 		{"worked", false, func(_ *testing.T, s *State) {
-			label := Part{Change: Change{Kind: OfLabel, Name: "role", Value: "db"}}
+			label := Part{Kind: OfLabel, Name: "role", Value: "db"}
 			for n := range maxWorked + 1 {
 				attempt := LatestAttempt{Group: fmt.Sprint(n), Carried: []Part{label}}
 				s.view.Rollout().addWorked(&Deployment{LatestAttempt: attempt})

@@ -34,7 +34,7 @@ func TestRetryOfAFailedRenewal(t *testing.T) {
 			m.Deployment = Deployment{
 				Certificate:     Certificate{Renews: failedAt - 100*hour, Expires: failedAt + c.left},
 				RenewalRevision: 10, Attempt: 11, Retries: 5, Ended: failedAt,
-				LatestAttempt: LatestAttempt{State: c.state, Rebooted: c.rebooted},
+				State: c.state, Rebooted: c.rebooted,
 			}
 
 			wait := time.Duration(s.View().CertificateToRenew(&m).Renews-failedAt) * time.Second

@@ -166,7 +166,7 @@ func (f *farm) wantUpToDate(ids ...string) {
 }
 
 func (f *farm) push() {
-	push := fleet.Push{Bundle: fleet.Bundle{Serial: f.now}, Archive: fmt.Sprint(f.now), Unix: true}
+	push := fleet.Push{Serial: f.now, Archive: fmt.Sprint(f.now), Unix: true}
 	push.MaxFailures = failureLimit
 	f.commit(fleet.AddPush{Push: push})
 	f.failedInARow = map[string]int{}

@@ -139,7 +139,7 @@ func TestChangesOfOneMachineStayWithinTheirLimit(t *testing.T) {
 	for n := range 2 * maxPendingLabels {
 		key := fmt.Sprintf("%s%02d", text(maxLabelKey-2), n)
 		must(t, s, label(map[string]string{key: "a"}, id(1)),
-			cmd(Label{LabelEdit: LabelEdit{Machines: []string{id(1)}, Remove: []string{key}}}),
+			cmd(Label{Machines: []string{id(1)}, Remove: []string{key}}),
 			cmd(Reapply{ID: id(1), Change: Change{Kind: OfApply, Number: uint64(n)}}),
 			cmd(SetUpgrade{ID: id(1), Version: key}))
 	}

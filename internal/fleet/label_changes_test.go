@@ -8,7 +8,7 @@ import (
 )
 
 func label(assign map[string]string, ids ...string) Command {
-	return cmd(Label{LabelEdit: LabelEdit{Machines: ids, Assign: assign}})
+	return cmd(Label{Machines: ids, Assign: assign})
 }
 
 // signedLabel returns the command for words such as "role=db backup=daily", which stand for the signed text.

@@ -41,7 +41,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		AnnounceOf(id(n), wire.Announce{Distribution: text(50 * variant)}),
 		MoveEndpoint{ID: id(n), Endpoints: endpoints(fmt.Sprint("h:", variant), "")},
 		Label{
-			LabelEdit:   LabelEdit{Machines: both, Assign: labels(3*variant, 1), Remove: []string{"00"}},
+			Machines: both, Assign: labels(3*variant, 1), Remove: []string{"00"},
 			LabelChange: signedLabels,
 			ResendTo:    []string{id(n)},
 		},
@@ -237,5 +237,5 @@ func BenchmarkRestore(b *testing.B) {
 }
 
 func release(b Bundle) Push {
-	return Push{Bundle: b, Policy: Policy{MaxFailures: 3}, Archive: fmt.Sprint(b.Serial), Unix: true}
+	return Push{Bundle: b, MaxFailures: 3, Archive: fmt.Sprint(b.Serial), Unix: true}
 }

@@ -77,7 +77,7 @@ func (s *Service) RunHelper(ctx context.Context, r api.HelperRequest) (api.Helpe
 	if err == nil {
 		err = s.checkNames(answer.Answer)
 	}
-	reply := api.HelperReply{HelperVersion: api.HelperVersion{Version: answer.from.Version}, Program: answer.program}
+	reply := api.HelperReply{Version: answer.from.Version, Program: answer.program}
 	switch failure, isFailure := errors.AsType[*helper.Error](err); {
 	case err == nil:
 		reply.Answer = encode(answer.Answer)

@@ -91,7 +91,7 @@ func (s *Store) load() {
 		}
 		if info, err := os.Stat(path); err == nil {
 			unusedFor := max(time.Since(info.ModTime()), 0)
-			s.held[b] = &holding{Kept: Kept{Bundle: b}, used: time.Now().Add(-unusedFor)}
+			s.held[b] = &holding{Bundle: b, used: time.Now().Add(-unusedFor)}
 			s.hasOrphans = true // That process may have ended in the middle of a sweep.
 		}
 	})
@@ -188,7 +188,7 @@ func (s *Store) hold(b fleet.Bundle, change func(*holding)) error {
 	s.mu.Lock()
 	h, wasHeld := s.held[b]
 	if !wasHeld {
-		h = &holding{Kept: Kept{Bundle: b}}
+		h = &holding{Bundle: b}
 		s.held[b] = h
 	}
 	h.used = time.Now()

@@ -45,7 +45,7 @@ func TestOnlyTheServiceHasASocketForTheGroup(t *testing.T) {
 // Accepting the networks would leave the program open to all others.
 func TestStoredFirewallAllowIsRefused(t *testing.T) {
 	file := host.EnvFile{Path: t.TempDir() + "/pace-node.env", Mode: 0o600}
-	mac := system{Service: host.Service{Settings: file}}
+	mac := system{Settings: file}
 	for networks, refused := range map[string]bool{"10.0.0.0/8": true, "": false} {
 		if err := file.Write(map[string]string{"PACE_FIREWALL_ALLOW": networks}); err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestSettingsFileGivesSeedAndInvite(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	mac := system{Service: host.Service{Settings: file}}
+	mac := system{Settings: file}
 	got, _, err := config.Parse(nil, nil, mac.StoredSettings, nil)
 	if err != nil || got.Join != "pace1-x" || !slices.Equal(got.FleetSeeds, []string{"alder:6674"}) {
 		t.Errorf("invite %q, seeds %q, %v", got.Join, got.FleetSeeds, err)
@@ -77,7 +77,7 @@ func TestSettingsFileGivesProxyAndSSHPort(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	mac := system{Service: host.Service{Settings: file}}
+	mac := system{Settings: file}
 	got, _, err := config.Parse(nil, nil, mac.StoredSettings, nil)
 	if err != nil || got.SSHPort != 22 {
 		t.Errorf("ssh port %d, %v", got.SSHPort, err)
@@ -93,7 +93,7 @@ func TestPlantedSettingsAreRefused(t *testing.T) {
 	if err := os.WriteFile(file.Path, []byte("PACE_STATE_DIR=/var/safe\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mac := system{Service: host.Service{Settings: file, Privileged: true}}
+	mac := system{Settings: file, Privileged: true}
 
 	for _, modes := range []struct {
 		folder, file os.FileMode
@@ -118,7 +118,7 @@ func TestPackageFixesTheReplyPortWithoutASetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := host.EnvFile{Path: manager.root + "/pace-node.env"}
-	mac := system{Service: host.Service{Settings: file, DefaultSettings: manager.defaultSettings}}
+	mac := system{Settings: file, DefaultSettings: manager.defaultSettings}
 
 	if got, _, err := config.Parse(nil, nil, mac.StoredSettings, nil); err != nil || got.DiscoveryReplyPort != 6682 {
 		t.Errorf("reply port %d, %v", got.DiscoveryReplyPort, err)

@@ -226,7 +226,7 @@ func (s *site) runCommand() {
 	succeed := func(context.Context, process.Command) (process.Result, error) {
 		return process.Result{End: process.Exited}, nil
 	}
-	options := executor.Options{ForTests: executor.ForTests{RunProcess: succeed}}
+	options := executor.Options{RunProcess: succeed}
 	root := client.New(trust.Locate(s.learner.Dir), options)
 	defer root.Close()
 	order := messages.RunOrder{ID: commandID, Signed: string(document), Wait: time.Second}

@@ -25,12 +25,12 @@ func scrape(t *testing.T, m *Registry) map[string]float64 {
 		if !strings.HasPrefix(line, "pace_") {
 			continue
 		}
-		i := strings.LastIndexByte(line, ' ')
-		v, err := strconv.ParseFloat(line[i+1:], 64)
+		series, value, _ := strings.CutLast(line, " ")
+		v, err := strconv.ParseFloat(value, 64)
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		out[line[:i]] = v
+		out[series] = v
 	}
 	return out
 }

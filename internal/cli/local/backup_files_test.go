@@ -52,7 +52,7 @@ func newVoterWithPush(t *testing.T, video string, limited bool) voterWithPush {
 
 	bundle := tree.Bundle
 	bundle.Serial = 1
-	push := fleet.Push{Bundle: bundle, Policy: fleet.Policy{MaxFailures: 1}, Unix: true, Limited: limited}
+	push := fleet.Push{Bundle: bundle, MaxFailures: 1, Unix: true, Limited: limited}
 	add := fleet.AddPush{Push: push}
 	if result, err := state.Apply(fleet.Command{Payload: add, At: 1}.Encode()); err != nil || result.Err != "" {
 		t.Fatal(err, result.Err)

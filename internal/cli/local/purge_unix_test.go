@@ -27,7 +27,7 @@ type purgeable struct {
 
 func newPurgeable(t *testing.T) *purgeable {
 	root := t.TempDir()
-	return &purgeable{fake: fake{service: root + "/state"}, t: t, root: root, stored: map[string]host.Setting{}}
+	return &purgeable{service: root + "/state", t: t, root: root, stored: map[string]host.Setting{}}
 }
 
 func (h *purgeable) OwnDirs() ([]string, error) { return []string{h.service, h.root + "/bundles"}, nil }

@@ -105,7 +105,7 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 	}
 
 	for _, m := range job.Machines {
-		t := &target{RunMachine: api.RunMachine{ID: m.ID, Name: m.Name}, step: firstStep}
+		t := &target{ID: m.ID, Name: m.Name, step: firstStep}
 		if m.Status == api.Offline { // Leave it out of the signature, so nobody can run the command on it later.
 			t.giveUp(api.Offline.String())
 		}

@@ -102,9 +102,8 @@ var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
 // ParseTarget reads [USER@]MACHINE. A machine chooses its own name, so only a plain one is accepted.
 func ParseTarget(s string) (Target, error) {
 	var target Target
-	if at := strings.LastIndex(s, "@"); at >= 0 {
-		target.User = s[:at]
-		s = s[at+1:]
+	if user, machine, found := strings.CutLast(s, "@"); found {
+		target.User, s = user, machine
 	}
 
 	target.Machine = strings.TrimSuffix(s, Suffix)

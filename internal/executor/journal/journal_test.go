@@ -17,7 +17,7 @@ func newJournal(t *testing.T, entries int64) Journal {
 		if err := os.MkdirAll(j.Path(number, ""), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		j.WritePlaceholder(StoredEntry{Entry: messages.Entry{Attempt: number}, Fleet: "ours"})
+		j.WritePlaceholder(StoredEntry{Attempt: number, Fleet: "ours"})
 	}
 	return j
 }
@@ -31,7 +31,7 @@ func (j Journal) mustList(t *testing.T) []int64 {
 }
 
 func (j Journal) addNext(fleet string) (number int64) {
-	entry := StoredEntry{Entry: messages.Entry{Attempt: j.Reserve(0)}, Fleet: fleet}
+	entry := StoredEntry{Attempt: j.Reserve(0), Fleet: fleet}
 	j.MakeRoomFor(entry, 0)
 	j.WritePlaceholder(entry)
 	return entry.Attempt

@@ -82,5 +82,5 @@ func (l *Ledger) withReload(commands []DueCommand, wants []Want, isInstalled fun
 			after = append(after, command)
 		}
 	}
-	return slices.Concat(before, []DueCommand{{Command: Command{Text: reloadSystemd}, Role: Reload}}, after)
+	return slices.Concat(before, []DueCommand{{Text: reloadSystemd, Role: Reload}}, after)
 }

@@ -207,7 +207,7 @@ func (t *Tracker) site(name string) *site {
 
 // admit returns the download for a request, or nil if the request must wait.
 func (t *Tracker) admit(now time.Time, s *site, m Machine, request Request) *download {
-	d := &download{Download: Download{Request: request}, site: s.name, began: now, progressed: now}
+	d := &download{Request: request, site: s.name, began: now, progressed: now}
 	d.earlier = t.efforts[request]
 
 	// Two kinds of machine start at once, and take no place on the link or at a neighbour. One has the bundle already,

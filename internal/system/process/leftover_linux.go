@@ -71,17 +71,17 @@ func describe(pids []int) (live []liveProcess) {
 
 		// The line starts with "PID (NAME) STATE PARENT". NAME may contain ")" itself, so look for the last one.
 		_, stat, _ := strings.Cut(string(data), "(")
-		endOfName := strings.LastIndex(stat, ")")
-		if endOfName < 0 {
+		name, rest, found := strings.CutLast(stat, ")")
+		if !found {
 			continue
 		}
 
 		var state string
 		var parent int
-		_, err := fmt.Sscan(stat[endOfName+1:], &state, &parent)
+		_, err := fmt.Sscan(rest, &state, &parent)
 		hasEnded := state == "Z" || state == "X" // a zombie, or dead
 		if err == nil && !hasEnded {
-			live = append(live, liveProcess{pid: pid, parent: parent, name: stat[:endOfName]})
+			live = append(live, liveProcess{pid: pid, parent: parent, name: name})
 		}
 	}
 	return live

@@ -95,7 +95,7 @@ func attackLargeFiles(t *testing.T, h *kit.Host) {
 	genuine := tool + "version 2"
 	files := map[string]string{"apply": "#!/bin/sh\ncp tool /root/used\nfalse", "tool": genuine}
 	bundle := string(bundletest.Key{Signer: signer}.Push(t, node.Fleet(), time.Now().Unix()+60, nil, files).File)
-	job := executor.Job{Request: executor.Request{Fleet: node.Fleet(), Machine: node.ID}}
+	job := executor.Job{Fleet: node.Fleet(), Machine: node.ID}
 	stage, err := json.Marshal(executor.Call{Method: executor.MethodStage, Job: job, Offered: []int{0}})
 	kit.Must(t, err)
 	start, err := json.Marshal(executor.Call{Method: executor.MethodStart, Job: job})

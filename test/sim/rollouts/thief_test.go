@@ -197,7 +197,7 @@ func TestOperatorGetsPastHackedStagingMachines(t *testing.T) {
 
 func TestLimitedLoginCannotUseUpTheRequestsOfAVoter(t *testing.T) {
 	runWithThreeVoters(t, func(s *pipeline) {
-		question := api.VerdictRequest{Question: planner.Question{Push: s.serial}}
+		question := api.VerdictRequest{Push: s.serial}
 		question.Seen = sim.Ask(s.voter.Machine, api.GetVerdict, question).Tag
 		slow := api.GetVerdict.With(question).ForLeader()
 

@@ -143,7 +143,7 @@ func TestVerdictRightAfterAPushHasNoEarlierProblem(t *testing.T) {
 		free()
 
 		s.push(v2, full.ID())
-		question := api.VerdictRequest{Question: planner.Question{Push: s.serial}}
+		question := api.VerdictRequest{Push: s.serial}
 		verdict := sim.Ask(s.leader().Machine, api.GetVerdict, question)
 		s.Equal(verdict.Result(), planner.Unfinished)
 	})
