@@ -67,8 +67,9 @@ func RejectedPushes(v *fleet.View, m *fleet.Member) (numbers []int) {
 }
 
 // MayStart reports whether m's latest attempt should still start, if m has not started it yet.
-// The order to apply would have m's present labels and secrets. Anything that is newer than the grant would then reach
-// m without a canary. deployment.Attempt is the state's revision at the grant, so any higher revision is newer.
+// The order to apply would have m's present labels, secrets and helper's files. Anything that is newer than the grant
+// would then reach m without a canary, and the attempt's other changes would be blamed for its failure.
+// deployment.Attempt is the state's revision at the grant, so any higher revision is newer.
 func MayStart(v *fleet.View, m *fleet.Member) bool {
 	deployment := &m.Deployment
 	if deployment.State != fleet.AttemptRunning || deployment.Hold.On {
@@ -81,8 +82,8 @@ func MayStart(v *fleet.View, m *fleet.Member) bool {
 	newest := v.Rollout().NewestFor(m)
 	pushedSince := newest == nil || newest.Revision > deployment.Attempt // nil: no push selects m any more
 
-	// Relabeled and SecretsChanged are the revisions at which m's labels and m's secrets last changed.
-	changedSince := max(m.Relabeled, deployment.SecretsChanged) > deployment.Attempt
+	// These are the revisions at which m's labels, m's secrets and the helper's answer last changed.
+	changedSince := max(m.Relabeled, deployment.SecretsChanged, deployment.AnswerChanged) > deployment.Attempt
 
 	// deployment.Upgrade is the version of pace-node that m should install now. If an operator has changed that since
 	// the grant, the attempt still carries the version that m was to install before.

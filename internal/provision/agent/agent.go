@@ -197,20 +197,6 @@ func (a *Agent) checkFiles() {
 	a.damage = damage
 }
 
-// Verify returns an error unless the configuration on disk is whole, and has this digest.
-// It waits for a running step.
-func (a *Agent) Verify(digest string) error {
-	a.disk <- struct{}{}
-	defer func() { <-a.disk }()
-
-	current, err := a.store.verify(currentDir)
-	if err == nil && current.Digest != digest {
-		// "they" are the helper's files, which the caller's error names before this text.
-		return errors.New("they are not those that the leader has sent last")
-	}
-	return err
-}
-
 // LockFiles keeps the current configuration in place until unlock is called. It fails only if ctx ends.
 // Without it, a reader can find no configuration, or files from two. It waits for a swap, but not for other writes.
 func (a *Agent) LockFiles(ctx context.Context) (unlock func(), err error) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -76,6 +77,30 @@ func TestApplyWaitsUntilTheHelpersFilesAreRepaired_Race(t *testing.T) {
 		s.push(change{name: "reader", apply: failsIf(damaged)})
 		s.wantState(planner.UpToDate, h)
 		s.wantRuns("reader", 1)
+	})
+}
+
+// The machine has stored a renewed certificate, but the leader's order still names the files before that.
+func TestRenewalDoesNotBlockAPush_Quick(t *testing.T) {
+	runSecure(t, 1, 1, func(s *secureSite) {
+		birch := s.hosts[1]
+		var isSlow atomic.Bool
+		s.restart(s.leader(), s.withHelper, s.At("provision.confirm.before", func() {
+			if isSlow.Load() {
+				time.Sleep(5 * time.Second)
+			}
+		}))
+		s.rollOut(s.web)
+
+		old := s.stored(birch)
+		isSlow.Store(true)
+		s.until(lifetime, func() bool { return !s.stored(birch).Equal(old) })
+		s.always = func() { s.omits(s.status(birch).ConfigurationError, "did not start") }
+		s.push(change{name: "second", apply: s.install}, birch.ID())
+		s.waitForStart("second", 1)
+		s.wantState(planner.UpToDate, birch)
+		s.wait(time.Minute)
+		s.wantRuns("second", 1) // That one attempt has also installed the renewed certificate.
 	})
 }
 
