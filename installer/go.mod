@@ -7,7 +7,6 @@ require (
 	github.com/CycloneDX/cyclonedx-gomod v1.10.0
 	github.com/google/uuid v1.6.0
 	github.com/goreleaser/nfpm/v2 v2.49.1
-	github.com/klauspost/compress v1.21.1
 	github.com/rs/zerolog v1.36.0
 	github.com/tc-hib/winres v0.3.1
 	howett.net/plist v1.0.1
@@ -35,6 +34,7 @@ require (
 	github.com/huandu/xstrings v1.5.0 // indirect
 	github.com/jbenet/go-context v0.0.0-20150711004518-d14ea06fba99 // indirect
 	github.com/kevinburke/ssh_config v1.6.0 // indirect
+	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/mattn/go-colorable v0.1.16 // indirect
 	github.com/mattn/go-isatty v0.0.20 // indirect
 	github.com/mitchellh/copystructure v1.2.0 // indirect
