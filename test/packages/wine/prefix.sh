@@ -9,13 +9,14 @@ mkdir -p "$work/wine" "$(dirname "$WINEPREFIX")"
 export WINEPREFIX WINEARCH=win64 WINEDEBUG=-all
 export WINELOADER=/usr/lib/wine/wine64 WINESERVER=/usr/lib/wine/wineserver64
 export WINEDLLOVERRIDES='winemenubuilder.exe=d;mscoree=d;mshtml=d'
-stamp=$($WINELOADER --version; cksum $source/prefix.sh $source/bcryptprimitives.c)
+stamp=$($WINELOADER --version; cksum $source/prefix.sh $source/bcryptprimitives.c $source/awaitstop.c)
 if [ "$(cat "$WINEPREFIX.of" 2>/dev/null)" != "$stamp" ]; then
 	rm -rf "$WINEPREFIX" "$WINEPREFIX.of"
 	HOME=$work/wine unshare --net --pid --mount-proc --fork --kill-child \
 		setarch --addr-no-randomize sh -ec "umask 077; $WINELOADER wineboot -i; $WINELOADER winecfg /v win10; $WINESERVER -w"
 	x86_64-w64-mingw32-gcc -O2 -s -shared -o "$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll" \
 		$source/bcryptprimitives.c -ladvapi32
+	x86_64-w64-mingw32-gcc -O2 -s -o "$WINEPREFIX/drive_c/windows/system32/awaitstop.exe" $source/awaitstop.c
 	echo "$stamp" >"$WINEPREFIX.of"
 fi
 

@@ -14,4 +14,12 @@ for version in 0.0.1 0.0.2; do
 	build -overlay "$work/wine/overlay.json" -ldflags "-s -w -X pace-node/internal/util/version.Version=$version" \
 		-o "$work/wine/$version.exe" ./cmd/pace-node
 	build/tools/mkmsi -root . -arch amd64 -version $version -program "$work/wine/$version.exe" -out "$work/$version"
+
+	# Run awaitstop.c just after StopServices. The type 3106 is a deferred command line, which runs as SYSTEM.
+	# A removal copies no file, so it need not wait.
+	msibuild "$work/$version/pace-node-$version-amd64.msi" \
+		-q "INSERT INTO CustomAction (Action, Type, Source, Target)
+			VALUES ('AwaitStop', 3106, 'TARGETDIR', 'awaitstop.exe \"[PaceFolder]pace-node.exe\"')" \
+		-q "INSERT INTO InstallExecuteSequence (Action, Condition, Sequence)
+			VALUES ('AwaitStop', 'NOT REMOVE', 1910)"
 done
