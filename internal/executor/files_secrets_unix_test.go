@@ -128,6 +128,17 @@ func TestRevertWritesNoRemovedSecretBack(t *testing.T) {
 	}
 }
 
+func TestDeletedCommandThatOpenedASecretLeavesNoDrift(t *testing.T) {
+	const entry = "from: secret.tmpl, to: /etc/a"
+	s := newServer(t)
+	s.places(entry + ", then: chmod 644 " + s.root + "/etc/a")
+	s.hasAccess("/etc/a", os.Geteuid(), 0o644) // control
+
+	s.places(entry)
+	s.hasAccess("/etc/a", os.Geteuid(), 0o600)
+	s.hasDrift("")
+}
+
 // The failpoint stands in for a file system that gives each new file the same mode, as FAT does.
 func TestSecretIsNotWrittenWhereItsModeDoesNotHold(t *testing.T) {
 	for _, test := range []struct {

@@ -30,8 +30,14 @@ type progress struct {
 
 // DueCommands returns the commands that must run now, in order. Call Ran for each that need not run again.
 func (p *Placer) DueCommands(target Target, origin ledger.Origin) []ledger.DueCommand {
+	wasDue := len(p.ledger.DuePaths())
 	commands := p.ledger.DueCommands(target.Wants, origin, func(unit string) bool { return p.hasUnit(unit, nil) })
 	p.commands = progress{due: p.ledger.DuePaths(), left: len(commands)}
+
+	// A barred command was dropped. Ran may never save that, and a command that stays due is drift.
+	if len(p.commands.due) < wasDue {
+		_ = p.save(p.ledger) // At worst, the next attempt drops it again.
+	}
 	return commands
 }
 
