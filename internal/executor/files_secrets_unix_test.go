@@ -139,6 +139,45 @@ func TestDeletedCommandThatOpenedASecretLeavesNoDrift(t *testing.T) {
 	s.hasDrift("")
 }
 
+func TestCommandThatOpenedASecretRunsWhenItReturns(t *testing.T) {
+	const entry = "from: secret.tmpl, to: /etc/a"
+	for name, undo := range map[string]func(s *server, opens, next string){
+		"a revert":   func(s *server, _, next string) { s.reverts(1, next) },
+		"a rollback": func(s *server, opens, next string) { s.places(next); s.rollsBack(opens) },
+		"a push":     func(s *server, opens, next string) { s.places(next); s.places(next); s.places(opens) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, next := range []string{entry, entry + ", then: 'true'"} {
+				s := newServer(t)
+				opens := entry + ", then: chmod 644 " + s.root + "/etc/a"
+				s.places(opens)
+
+				undo(s, opens, next)
+				s.hasAccess("/etc/a", os.Geteuid(), 0o644)
+
+				s.places(next)
+				s.hasAccess("/etc/a", os.Geteuid(), 0o600)
+				s.hasDrift("")
+			}
+		})
+	}
+}
+
+func TestReturningCommandOpensNoSecretInAFailedPush(t *testing.T) {
+	const entry = "from: secret.tmpl, to: /etc/a"
+	s := newServer(t)
+	opens := entry + ", then: chmod 644 " + s.root + "/etc/a"
+	s.places(opens)
+	s.places(entry)
+
+	// In the second push, an earlier command fails, so the returning one is still due in the revert.
+	for _, entries := range [][]string{{opens}, {"from: one, to: /etc/b, then: 'false'", opens}} {
+		s.reverts(2, entries...)
+		s.hasAccess("/etc/a", os.Geteuid(), 0o600)
+		s.hasDrift("")
+	}
+}
+
 // The failpoint stands in for a file system that gives each new file the same mode, as FAT does.
 func TestSecretIsNotWrittenWhereItsModeDoesNotHold(t *testing.T) {
 	for _, test := range []struct {
