@@ -102,6 +102,10 @@ type Contact struct {
 	InApply    bool          // its open attempt was running the apply script when it last answered
 	InPhase    time.Duration // how long its open attempt has been in one phase, such as apply; 0 during a soak
 
+	// MayBeAble means that it has not repeated its Deployment.Unable to this leader since its latest change.
+	// Its administrator may have trusted the key just before that change.
+	MayBeAble bool
+
 	RepairableFor time.Duration // how long it has been unhealthy or drifted, as far as this leader has seen
 
 	Deferral      string // its latest reason to say "not now"; empty if it was not asked since its attempt

@@ -42,7 +42,9 @@ type contact struct {
 	mustCopy fleet.Bundle // its latest download has ended with api.PrepareAnswer.MustCopy for this bundle
 
 	trouble
-	timeouts int // of probes, since it has connected or answered
+	timeouts int  // of probes, since it has connected or answered
+	commands int  // counts the calls of ForgetProblem
+	refuses  bool // it has refused its bundle, in a probe that was sent after the last of those calls
 
 	attempt     *attempt  // nil unless it has an attempt without a result
 	lines       lastLines // what its failed scripts printed last
@@ -121,13 +123,28 @@ func (s *Service) Announced(id string) {
 func (s *Service) ProbeAgain(id string) { s.editContact(id, func(c *contact) { c.needsProbe = true }) }
 
 // ForgetProblem ends a machine's backoff, because an operator's command may have fixed its problem.
+// If the fleet's state says that the machine refuses its bundle, the machine must also repeat that.
 // Call it before the command is answered, so that a pacectl that waits for the result does not see the old problem.
 func (s *Service) ForgetProblem(id string) {
 	s.editContact(id, func(c *contact) {
 		c.needsProbe = true
+		c.commands++
+		c.refuses = false
 		c.otherLabels = nil
 		c.forgetProblem()
 	})
+}
+
+// stillRefuses reports whether a machine has confirmed to this leader that it accepts no bundle; see contact.refuses.
+func (s *Service) stillRefuses(id string) bool {
+	l := s.leader.Load()
+	if l == nil {
+		return false
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.contactLocked(id).refuses
 }
 
 // editContact changes what the leader remembers of a machine. It does nothing unless this node leads.

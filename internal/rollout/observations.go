@@ -123,6 +123,7 @@ func (c *contact) describe(now time.Time, download downloads.Status) planner.Con
 		Problem:    c.problem,
 		BackingOff: now.Before(c.retryAt),
 		StaleEpoch: c.staleEpoch && c.problem != "",
+		MayBeAble:  !c.refuses,
 
 		Deferral:      c.deferral.reason,
 		DeferralEnded: c.deferral.ended,

@@ -60,7 +60,7 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	upgradeFailed := deployment.State.Failed() && deployment.Carries(upgrade)
 
 	switch {
-	case deployment.Unable != "": // The machine accepts no bundle, and Unable says why.
+	case deployment.Unable != "" && s.stillRefuses(id): // The machine accepts no bundle, and Unable says why.
 		return false, errors.New(deployment.Unable)
 	case deployment.Upgrade != version: // This version was not requested yet.
 		if err := s.requestAttempt(ctx, m, fleet.SetUpgrade{ID: m.ID, Version: version}); err != nil {

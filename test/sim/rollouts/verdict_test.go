@@ -177,6 +177,94 @@ func TestPushIsIncompleteWhileAnOnlineMachineLacksIt(t *testing.T) {
 	}
 }
 
+// A script runs "pacectl trust" on a machine, and goes on before the leader has heard of that key.
+func TestCommandDoesNotFailOnARefusalThatHasEnded_Quick(t *testing.T) {
+	for name, start := range map[string]func(*site, *host) *command{
+		"push":   func(s *site, _ *host) *command { return s.startPush(v2) },
+		"apply":  func(s *site, h *host) *command { return s.pacectl("apply", h.Name) },
+		"secret": func(s *site, h *host) *command { return s.startSecret(first, "--to="+h.ID()) },
+		"label": func(s *site, h *host) *command {
+			return s.pacectl("label", h.Name, "role=db", "--key="+s.key.File)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 0, func(s *site) {
+				s.rollOut(v1)
+				keyless, birch := s.enroll(s.boot()), s.enroll(s.boot())
+				s.wantState(planner.Blocked, keyless, birch)
+				s.Contains(s.wantExit(start(s, keyless), 1), "pacectl trust") // control
+				s.do(api.Hold, keyless)
+				s.wait(time.Minute)
+
+				s.Delay(sim.Around(birch.Machine), 1500*time.Millisecond) // The command asks before birch can answer.
+				s.wantExit(start(s, s.trust(birch)), 0)
+				s.Equal(s.status(birch).Configuration, planner.UpToDate)
+			})
+		})
+	}
+}
+
+func TestLastingRefusalOutweighsAPause(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		s.rollOut(v1)
+		keyless := s.enroll(s.boot())
+		s.wantState(planner.Blocked, keyless)
+		s.wantExit(s.pacectl("rollout", "pause"), 0)
+
+		s.Delay(sim.Around(keyless.Machine), 1500*time.Millisecond)
+		output := s.label(s.key, 1, keyless.Name, "role=db")
+		s.Contains(output, "pacectl trust")
+		s.wantNoSuggestion(output, "rollout")
+	})
+}
+
+func TestLastingRefusalOutweighsTheHelpersDeferral(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		answer := s.useHelper()
+		s.rollOut(v1)
+		keyless := s.enroll(s.boot())
+		s.wantState(planner.Blocked, keyless)
+		s.WriteFile(answer, `{"defer":true}`)
+
+		// The command follows a probe, so the helper answers before the next one.
+		s.Delay(sim.Around(keyless.Machine), 10*time.Millisecond)
+		s.wait(time.Minute)
+		s.reapply(keyless)
+		s.wait(200 * time.Millisecond)
+		s.Must(s.leader().Do(api.Reapply.With(api.ApplyRequest{ID: keyless.ID(), Command: 1, Name: "again"})))
+		result := func() planner.Result {
+			verdict := sim.Ask(s.leader().Machine, api.GetVerdict, api.VerdictRequest{Apply: 1, ApplyName: "again"})
+			return verdict.Result()
+		}
+
+		s.wait(500 * time.Millisecond)
+		s.Equal(result(), planner.Unfinished)
+		s.wait(time.Second)
+		s.Equal(result(), planner.Failure)
+	})
+}
+
+func TestUpgradeDoesNotFailOnARefusalThatHasEnded(t *testing.T) {
+	run(t, 1, 0, func(s *site) {
+		answer := s.useHelper()
+		s.rollOut(v1)
+		keyless, birch := s.enroll(s.boot()), s.enroll(s.boot())
+		s.wantState(planner.Blocked, keyless, birch)
+		s.wait(time.Minute)
+		s.WriteFile(answer, upgradeAnswer)
+		s.Contains(s.wantExit(s.pacectl("apply", keyless.Name), 1), "pacectl trust") // control
+
+		// The second request comes just after a probe, so the helper answers before the next one.
+		s.Delay(sim.Around(birch.Machine), 10*time.Millisecond)
+		s.reapply(birch)
+		s.wait(200 * time.Millisecond)
+		s.reapply(s.trust(birch))
+		s.wait(500 * time.Millisecond)
+		s.omits(s.leader().QueueEntry(birch.Machine).LastError, "pacectl trust")
+		s.Equal(s.leader().Entry(birch.Machine).Deployment.Upgrade, "99.0")
+	})
+}
+
 func TestPushWaitsForAMachineThatReturnsAtTheEnd(t *testing.T) {
 	run(t, 1, 1, func(s *site) {
 		laptop := s.hosts[1]
