@@ -70,6 +70,7 @@ func (w *world) contactWith(h *host) planner.Contact {
 		Answers: true, CanReboot: !h.cannotReboot, InUse: h.inUse, Has: h.stored,
 		InApply:       h.attempt != 0 && h.started && !h.isSoaking(),
 		DeferralEnded: !h.notReady && !(h.rebootDue && h.inUse),
+		MayBeAble:     h.refusal() == "",
 
 		// A push selects every host, so these must change nothing. The simulations have machines without a push.
 		Withdrawn: 1, CannotWithdraw: h.problem == "fulldisk",
