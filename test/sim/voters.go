@@ -13,6 +13,10 @@ import (
 // NoticeTime is how long a leader may need to notice that a voter's state differs from its own.
 const NoticeTime = 3 * time.Minute
 
+// catchUpTime is how long a voter may stay behind once the status is OK. A warning ends when the voter accepts the
+// leader's log again, and the rest of that log needs a few more round trips.
+const catchUpTime = 5 * time.Second
+
 // VoterWatch checks that all voters have the same state while the status is OK. Its zero value is ready.
 // It reads the state that each voter has applied, and asks no voter about another.
 type VoterWatch struct {
@@ -20,6 +24,7 @@ type VoterWatch struct {
 
 	seen         map[*Machine][2]*fleet.View // the leader's and the voter's, when they were last equal
 	differsSince map[*Machine]time.Time
+	catchUpBy    map[*Machine]time.Time // set once, so that a status that flaps gains no time
 }
 
 // Check returns an error if the status is OK, although a voter has long had another state than this leader.
@@ -28,6 +33,7 @@ func (w *VoterWatch) Check(leader *Machine) error {
 	if w.seen == nil {
 		w.seen = map[*Machine][2]*fleet.View{}
 		w.differsSince = map[*Machine]time.Time{}
+		w.catchUpBy = map[*Machine]time.Time{}
 	}
 
 	for _, m := range leader.sim.Machines {
@@ -42,13 +48,22 @@ func (w *VoterWatch) Check(leader *Machine) error {
 		// The time counts only while both run, because a voter that was off needs a moment to catch up.
 		if _, known := w.differsSince[m]; !known || !m.Running() || !leader.Sees(m)() {
 			w.differsSince[m] = time.Now()
+			delete(w.catchUpBy, m)
 		}
-		if time.Since(w.differsSince[m]) > NoticeTime && leader.IsOK() {
+		if time.Since(w.differsSince[m]) > NoticeTime && leader.IsOK() && !w.mayCatchUp(leader, m) {
 			return fmt.Errorf("the status is OK, but %s at the revision %d has another state than %s at %d",
 				m.Name, m.View().Revision(), leader.Name, leader.View().Revision())
 		}
 	}
 	return nil
+}
+
+// mayCatchUp reports whether m is only behind its leader, and still within catchUpTime. The first call starts it.
+func (w *VoterWatch) mayCatchUp(leader, m *Machine) bool {
+	if w.catchUpBy[m].IsZero() {
+		w.catchUpBy[m] = time.Now().Add(catchUpTime)
+	}
+	return m.View().Revision() < leader.View().Revision() && time.Now().Before(w.catchUpBy[m])
 }
 
 func (w *VoterWatch) hasStateOf(leader, m *Machine) bool {
