@@ -103,7 +103,12 @@ func (f *testFleet) Propose(_ context.Context, c fleet.Command) error {
 }
 
 func (f *testFleet) Call(ctx context.Context, id string, _ wire.Method, payload []byte) ([]byte, error) {
-	answer, err := f.serve(id, must(wire.DecodeDocument[order](payload)))
+	o := must(wire.DecodeDocument[order](payload))
+	if id == f.ID() && o.Order == "helper-version" {
+		version, err := f.ReadHelperVersion(ctx, api.None{})
+		return encode(version), err
+	}
+	answer, err := f.serve(id, o)
 	if errors.Is(err, errHang) {
 		<-ctx.Done()
 	}
@@ -154,8 +159,8 @@ func (f *testFleet) join(id string) {
 	f.mu.Lock()
 	f.machines[id] = &machine{request: newCSR(id, x509.CertificateRequest{})}
 	f.mu.Unlock()
-	f.apply(fleet.Command{Payload: fleet.Approve{Member: fleet.NewMember{ID: id, Key: keyOf(id), Format: 1}}, At: 1})
-	f.apply(fleet.Command{Payload: fleet.Announce{ID: id, Format: 1}})
+	f.apply(fleet.Command{Payload: fleet.Approve{Member: fleet.NewMember{ID: id, Key: keyOf(id), Format: fleet.Format}}, At: 1})
+	f.apply(fleet.Command{Payload: fleet.Announce{ID: id, Format: fleet.Format}})
 }
 
 // fail replaces a machine's faults with one.

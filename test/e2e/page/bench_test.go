@@ -48,10 +48,10 @@ func addMember(t *testing.T, leader *lab.Node, i int) {
 	}
 	join.Signature = key.Sign(join.Message())
 	hello, _ := json.Marshal(wire.Hello{
-		ID: join.ID, Name: name, Wire: []int{wire.ProtocolVersion}, Format: 1, ClockMS: time.Now().UnixMilli(),
+		ID: join.ID, Name: name, Wire: []int{wire.ProtocolVersion}, Format: 2, ClockMS: time.Now().UnixMilli(),
 	})
 	announce, _ := json.Marshal(wire.Announce{
-		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 1, Endpoints: wire.Endpoints{Fleet: endpoint},
+		Name: name, Platform: "linux/amd64", Version: "1.4.2", Format: 2, Endpoints: wire.Endpoints{Fleet: endpoint},
 	})
 
 	_, err = transport.Call(t.Context(), session, wire.MethodHello, hello)

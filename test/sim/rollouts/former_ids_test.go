@@ -7,7 +7,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/api/conditions"
-	"pace-node/internal/fleet"
 	"pace-node/test/sim"
 )
 
@@ -61,31 +60,6 @@ func TestStatusWarnsOfAVotersIDAfterTwoRestores(t *testing.T) {
 			s.Equal(slices.Contains(s.oldIDWarnings(), "pacectl secret set password --to="+voter.ID()), true)
 			s.wait(time.Minute)
 		}
-	})
-}
-
-// A fleet in format 2 cannot go back to an earlier version, so the end of an upgrade must not be enough to move it.
-func TestRemovalBeforeAnUpgradeKeepsTheFormatUntilItMatters(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		voter, gone := s.hosts[0], s.hosts[1]
-		view := voter.API().Manager.View
-		outdated := fleet.NewMember{ID: sim.ID(0), Key: sim.Key(0).Public(), Name: "outdated", Format: 1}
-		_, err := voter.Propose(s.Context(), fleet.Command{Payload: fleet.Approve{Member: outdated}})
-		s.Must(err)
-		s.push(change{name: "special"}, gone.ID())
-		s.wantInstalled("special", gone)
-		s.switchOff(gone)
-
-		for _, id := range []string{gone.ID(), outdated.ID} {
-			sim.Ask(voter.Machine, api.Remove, api.RemoveRequest{ID: id})
-			s.wait(time.Minute)
-		}
-		s.Equal(view().FormatInUse(), 1)
-
-		s.add(sim.Named(gone.Name))
-		s.wait(time.Minute)
-		s.Equal(len(s.oldIDWarnings()), 1)
-		s.Equal(len(view().Formers()), 1)
 	})
 }
 
