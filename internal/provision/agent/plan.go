@@ -63,8 +63,11 @@ func plan(body *wire.ConfigureBody) ([]file, error) {
 }
 
 func settingFiles(body *wire.ConfigureBody) ([]file, error) {
-	if n := len(body.Configuration); n == 0 || n > maxSettings {
-		return nil, fmt.Errorf(`"configuration" has %d settings; it needs 1 to %d`, n, maxSettings)
+	if n := len(body.Configuration); n > maxSettings {
+		return nil, fmt.Errorf(`"configuration" has %d settings; the limit is %d`, n, maxSettings)
+	}
+	if body.Configuration == nil { // A machine without values gets {}, and not null.
+		body.Configuration = map[string]string{}
 	}
 	for name := range body.Configuration {
 		validLength := name != "" && len(name) <= maxSettingName

@@ -54,7 +54,6 @@ func TestInvalidConfigurationChangesNothing(t *testing.T) {
 	refused(func(s string) { b.Files["m"] = wire.WorkFile{Mode: s} },
 		"rwx", "644", "4755", "0648", "0+44", "0664", "0646", "0200")
 	refused(func(s string) { b.Configuration[s] = "x" }, "", "a\nb", long("n", 257))
-	refused(func(string) { b.Configuration = nil }, "no settings")
 	refused(func(s string) { b.ActionPolicies[s] = "x" }, "../x.policy", "a/x.policy", "x.rego", ".policy")
 	refused(func(s string) { b.OPAPolicies[s] = "x" }, "x.policy", `..\x.rego`)
 	refused(func(s string) { b.ServerClaims = []byte(s) }, `"SECRET"`, `{"x":"`+long("x", maxClaims)+`"}`)
@@ -70,6 +69,14 @@ func TestInvalidConfigurationChangesNothing(t *testing.T) {
 	}, "too many files")
 	m.has("old")
 	equal(t, try(func() { b.Certificate += "issuer:\n" + otherCertificate }), nil)
+}
+
+func TestEmptyConfigurationIsAnEmptyObject(t *testing.T) {
+	for _, settings := range []map[string]string{nil, {}} {
+		m := setup(t)
+		m.install(wire.ConfigureBody{Configuration: settings})
+		equal(t, m.file("current/"+settingsFile), "{}\n")
+	}
 }
 
 func TestNamesDependOnTheSystem(t *testing.T) {
