@@ -27,12 +27,6 @@ type Former struct {
 // Formers returns the recorded former machines, oldest first. Only voters hold them. The result is read-only.
 func (v *View) Formers() []Former { return v.data.Formers }
 
-// CanRecordFormers reports whether all members can read an AddFormer command.
-func (v *View) CanRecordFormers() bool { return v.WriteFormat() >= formersFormat }
-
-// UsesFormatOfFormers reports whether an AddFormer command would leave the fleet's format as it is.
-func (v *View) UsesFormatOfFormers() bool { return v.FormatInUse() >= formersFormat }
-
 // AddFormer records a former machine, in place of an earlier record with its id.
 type AddFormer struct {
 	Former Former `json:"former"`

@@ -50,12 +50,7 @@ type leader struct {
 	usual map[planner.Peers]time.Duration
 
 	listedNames map[int]pushNames // of the machines in pace.yaml, by the number of the push
-	unrecorded  []fleet.Former    // the removed machines whose record the state should have, and lacks
-	lookedUp    map[string]bool   // the ids that findRemovalsLocked is done with
-
-	// The revisions from which this leader has known only members that can read those records, and of the latest
-	// removal that it has found.
-	upgradedAt, latestRemoval uint64
+	lookedUp    map[string]bool   // the ids that recordRemovals is done with; only it uses the map
 
 	// A recovery can take the fleet back to an older state. survey records what the machines have that is newer.
 	survey survey
