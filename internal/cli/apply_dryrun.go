@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
-
 	"pace-node/internal/api"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/ui"
@@ -24,7 +22,6 @@ func tryHelper(s *session.Session, f *session.Fleet, m member, on string) error 
 	if err != nil {
 		return err
 	}
-	run.ChangesUnknown = areChangesUnknown(run)
 	return s.UI.Print(run, func(t *ui.Text) {
 		t.Line("The helper on %s answered in %d ms. Its answer was not stored.", run.Leader, run.TookMS)
 		if on == "" && f.Helper != nil && len(f.Helper.Copies) > 1 {
@@ -35,21 +32,10 @@ func tryHelper(s *session.Session, f *session.Fleet, m member, on string) error 
 	})
 }
 
-// areChangesUnknown reports whether the answer delivers values, but nobody has compared them with the machine's.
-// A leader with an earlier version sends no changes, and does not say that they are unknown.
-func areChangesUnknown(run *api.HelperPreview) bool {
-	var answer struct{ Defer, Shutdown bool }
-	_ = json.Unmarshal(run.Output, &answer) // An unreadable answer may deliver values.
-	return run.Changes == nil && !answer.Defer && !answer.Shutdown
-}
-
 // printAnswerChanges says which settings and files the answer would change on the machine with this name.
 func printAnswerChanges(t *ui.Text, run *api.HelperPreview, name string) {
 	changes := run.Changes
 	switch {
-	case run.ChangesUnknown:
-		t.Line("\nTo see what would change, upgrade pace-node on %s and on the leader.", name)
-		return
 	case changes == nil:
 		t.Line("\nThis answer delivers no values, so %s would keep its settings and files.", name)
 		return

@@ -3,7 +3,6 @@ package cli
 // This file keeps the values of the fleet's secrets out of the folders that push, diff and run send to machines.
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,7 +18,6 @@ import (
 	"pace-node/internal/cli/sshkey"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/format/signed"
-	"pace-node/internal/format/wire"
 	"pace-node/internal/util/display"
 	"pace-node/internal/util/redact"
 	"pace-node/internal/util/slicesx"
@@ -39,10 +37,10 @@ func confirmHeldSecrets(
 ) (asked bool, _ error) {
 	s := f.Session
 	request := api.FingerprintRequest{Signer: ssh.FingerprintSHA256(key.PublicKey())}
-	answer, err := fetchFingerprints(s, request)
+	answer, err := api.GetFingerprints.Call(s.Ctx, s.Send, request)
 	if err == nil && answer.Challenge != 0 {
 		if request.Proof, err = (signed.KeyProof{Fleet: f.FleetID, Challenge: answer.Challenge}).Sign(key); err == nil {
-			answer, err = fetchFingerprints(s, request)
+			answer, err = api.GetFingerprints.Call(s.Ctx, s.Send, request)
 		}
 	}
 	if err != nil {
@@ -65,7 +63,7 @@ func previewHeldSecrets(s *session.Session, packed *pack.Packed, options pushOpt
 	if key, err := sshkey.LoadKey(options.keyFile); err == nil { // A dry run needs no key.
 		request.Signer = key.Fingerprint()
 	}
-	answer, err := fetchFingerprints(s, request)
+	answer, err := api.GetFingerprints.Call(s.Ctx, s.Send, request)
 	if err != nil {
 		return nil, err
 	}
@@ -75,16 +73,6 @@ func previewHeldSecrets(s *session.Session, packed *pack.Packed, options pushOpt
 		return nil, err
 	}
 	return held.lines(), nil
-}
-
-// fetchFingerprints returns none if a voter is too old to give them, because a push may be what upgrades that voter.
-func fetchFingerprints(s *session.Session, request api.FingerprintRequest) (api.FingerprintAnswer, error) {
-	answer, err := api.GetFingerprints.Call(s.Ctx, s.Send, request)
-	if refusal, ok := errors.AsType[*wire.Error](err); ok && *refusal == *api.Unsupported(api.GetFingerprints.Name()) {
-		s.UI.Note("the folder was not searched for the values of secrets, because a voter runs an older version")
-		return answer, nil
-	}
-	return answer, err
 }
 
 // mostHeldNamed is how many files with secrets a message names.

@@ -51,15 +51,14 @@ func (p *Plan) findWithdrawal(m *machine) finding {
 		return finding{outcome: OutcomeHeld}
 	case !connected && !p.observed.Settling:
 		return finding{outcome: OutcomeOffline}
-	case m.CannotWithdraw || (!m.Answers && m.Problem != ""): // For example, its version is too old.
+	case m.CannotWithdraw || (!m.Answers && m.Problem != ""):
 		return finding{outcome: OutcomeSkipped}
 	}
 	return p.pending()
 }
 
 // cannotWithdrawCause explains a machine that findWithdrawal skips.
-const cannotWithdrawCause = "it has not deleted the secret, and is asked again each minute. " +
-	"Check its disk, and whether its version is too old"
+const cannotWithdrawCause = "it has not deleted the secret, and is asked again each minute. Check its disk"
 
 // keepsSecret reports whether m may still have a secret that one of the changes takes away, although no command waits
 // for m. A machine that has never had an attempt has no secret.

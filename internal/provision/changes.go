@@ -11,13 +11,10 @@ import (
 const maxChangeName = 1024
 
 // checkChanges validates what a machine says that a dry run would change, and makes it printable.
-// The machine may be hacked. changes and the result are nil if the machine's version does not report them.
+// The machine may be hacked.
 func checkChanges(changes *wire.AnswerChanges) (*wire.AnswerChanges, error) {
-	if changes == nil {
-		return nil, nil
-	}
 	invalid := errors.New("it reported an invalid list of changes. Check whether the machine is hacked")
-	if len(changes.List) > wire.MaxAnswerChanges || changes.More < 0 {
+	if changes == nil || len(changes.List) > wire.MaxAnswerChanges || changes.More < 0 {
 		return nil, invalid
 	}
 

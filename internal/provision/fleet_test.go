@@ -139,7 +139,7 @@ func (f *testFleet) serve(id string, o order) (any, error) {
 		m.configured++
 		m.digest = fmt.Sprintf("%x", sha256.Sum256(encode(o.Request.Body)))
 	}
-	return wire.ConfigureAnswer{Digest: m.digest}, nil
+	return wire.ConfigureAnswer{Digest: m.digest, Changes: &wire.AnswerChanges{}}, nil
 }
 
 // elect ends the current term, and starts the next.

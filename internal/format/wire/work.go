@@ -83,7 +83,7 @@ type ConfigureAnswer struct {
 
 	// Same is set if the machine had this configuration from this fleet already, apart from renewals.
 	Same bool `json:"same,omitempty"`
-	// Changes is set only in a dry run. Version 0.1.0 sets neither field.
+	// Changes is set only in a dry run.
 	Changes *AnswerChanges `json:"changes,omitempty"`
 }
 
