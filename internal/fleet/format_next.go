@@ -6,7 +6,7 @@ package fleet
 // with a newer format of commands and snapshots, one more setting, and one more detail about each machine.
 
 // Format is higher with the build tag formatnext, so that tests can upgrade between two builds that really differ.
-const Format = 3
+const Format = 4
 
 var testSettings = []SettingInfo{{Name: "format.next", Default: "false", Since: Format}} // has no effect
 

@@ -44,8 +44,8 @@ func TestNextFormatChangesARuleOnlyOnceEveryMemberCanFollow(t *testing.T) {
 		return s.View().FormatInUse()
 	}
 
-	equal(t, formatAfter(Audit{What: "run"}), 1)
+	equal(t, formatAfter(Audit{What: "run"}), leastFormat)
 	must(t, s, cmd(Announce{ID: id(1), Format: Format}))
-	equal(t, formatAfter(SetHold{ID: id(1)}), 1) // The upgrade can still be rolled back.
+	equal(t, formatAfter(SetHold{ID: id(1)}), leastFormat) // The upgrade can still be rolled back.
 	equal(t, formatAfter(Audit{What: "run"}), Format)
 }
