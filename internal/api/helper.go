@@ -16,8 +16,6 @@ type HelperStatus struct {
 	StandIns []Machine `json:"stand_ins,omitempty"`
 	// Doubt says why somebody must choose a voter with "pacectl helper VOTER".
 	Doubt string `json:"doubt,omitempty"`
-	// OldMachine needs an upgrade before the fleet can record its helper. Until then, each leader runs its own.
-	OldMachine *Machine `json:"old_machine,omitempty"`
 }
 
 // HasCopy reports whether this online voter has a working helper. h may be nil.
@@ -34,8 +32,6 @@ func (h *HelperStatus) Describe() string {
 		return "The fleet uses the helper on " + h.Voter.Name + ", which cannot answer now. Another copy stands in."
 	case h.Voter != nil:
 		return "The fleet uses the helper on " + h.Voter.Name + ", which cannot answer now."
-	case h.OldMachine != nil:
-		return "Each leader runs its own helper until all machines are upgraded, such as " + h.OldMachine.Name + "."
 	}
 	return "The fleet has not chosen a helper."
 }

@@ -48,9 +48,6 @@ func (v *View) Helper() Helper { return v.data.Helper }
 // HelperOutline returns SetHelper.Outline for the fleet's helper. Only voters hold it.
 func (v *View) HelperOutline() string { return v.data.HelperOutline }
 
-// CanRecordHelper reports whether every member can read the record. Until then, each leader runs its own helper.
-func (v *View) CanRecordHelper() bool { return v.WriteFormat() >= helperFormat }
-
 // HasLostHelper reports whether the machines of a recovered fleet have values, but the state does not say from whom.
 // A push after the recovery shows that the fleet works without a helper, unless a certificate still needs one.
 func (v *View) HasLostHelper() bool {

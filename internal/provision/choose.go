@@ -47,9 +47,6 @@ func (s *Service) describeHelper(view *fleet.View) api.HelperStatus {
 	if voter := view.Helper().Voter; voter != "" {
 		out.Voter = new(machine(voter))
 	}
-	if id := view.OutdatedMember(); id != "" && !view.CanRecordHelper() {
-		out.OldMachine = new(machine(id))
-	}
 	if s.leader.Load() == nil { // Only the leader knows which voters answer.
 		return out
 	}
@@ -163,10 +160,6 @@ func (s *Service) ChooseHelper(ctx context.Context, from api.Sender, r api.Helpe
 func (l *leader) planChoice(ctx context.Context, r api.HelperChoice) (change fleet.SetHelper, text string, err error) {
 	view := l.node.View()
 	switch recorded := view.Helper(); {
-	case !view.CanRecordHelper():
-		return change, "", api.Refuse("the fleet cannot record its helper until all machines are upgraded, and "+
-			l.name(view.OutdatedMember())+" is not", "Upgrade or remove it. To see the versions, run: pacectl machines")
-
 	case r.None:
 		change.Helper.Vacancy = fleet.HelperEnded
 		return change, "The fleet has no helper now. Machines keep their values.", l.checkNoHelperOnline(view)

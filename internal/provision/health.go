@@ -26,51 +26,26 @@ func (s *Service) updateHealth() {
 	s.compareHelpers(view)
 }
 
-// checkVoters warns about the voters that need a working helper, and have none.
+// checkVoters warns about the voters whose helper is broken.
 func (s *Service) checkVoters(view *fleet.View) {
 	missing := conditions.ProvisioningHelperMissing
 	board := s.cfg.Board
 	setHelper := suggest.Command(suggest.SetHelper)
 
-	problem := s.ownProblem(view)
-	lacking := s.votersLackingHelper(view)
-	switch {
-	case problem != nil:
-		board.RaiseOn(missing, fmt.Sprint("This voter cannot provision machines: ", problem), lacking, setHelper)
-	case lacking == "" || !isVoter(view, s.node.ID()) || !s.helpers.Expected():
+	broken := s.votersWithBrokenHelper(view)
+	switch problem := s.helpers.problem(); {
+	case broken == "" || !isVoter(view, s.node.ID()) || !s.helpers.Expected():
 		board.Clear(missing)
-	case view.CanRecordHelper():
-		board.RaiseOn(missing, "The helper on "+lacking+" cannot be run", lacking, setHelper)
-	default: // as after a promotion
-		board.RaiseOn(missing, "Any voter may lead, but no helper works on "+lacking, lacking, setHelper)
+	case problem != nil && !errors.Is(problem, helper.ErrNone):
+		board.RaiseOn(missing, fmt.Sprint("This voter cannot provision machines: ", problem), broken, setHelper)
+	default:
+		board.RaiseOn(missing, "The helper on "+broken+" cannot be run", broken, setHelper)
 	}
 }
 
-// ownProblem returns why this voter's helper needs attention, or nil.
-// Having none is normal, unless each leader runs its own helper, and another voter has one.
-func (s *Service) ownProblem(view *fleet.View) error {
-	if !isVoter(view, s.node.ID()) {
-		return nil
-	}
-	problem := s.helpers.problem()
-	if !errors.Is(problem, helper.ErrNone) {
-		return problem
-	}
-	if !view.CanRecordHelper() && s.namesOfVoters(view, func(_ string, o Offer) bool { return o.Usable }) != "" {
-		return problem
-	}
-	return nil
-}
-
-// votersLackingHelper names the voters whose helper is broken. While each leader runs its own helper, it also names
-// those without one. Advice must name them all: setting the helper restarts a voter, so another voter then leads.
-func (s *Service) votersLackingHelper(view *fleet.View) string {
-	return s.namesOfVoters(view, func(id string, offer Offer) bool {
-		if view.CanRecordHelper() {
-			return offer.Broken && s.node.Connected(id)
-		}
-		return !offer.Usable
-	})
+// votersWithBrokenHelper names the online voters whose helper cannot be run.
+func (s *Service) votersWithBrokenHelper(view *fleet.View) string {
+	return s.namesOfVoters(view, func(id string, offer Offer) bool { return offer.Broken && s.node.Connected(id) })
 }
 
 // namesOfVoters returns a text such as "alder and birch". It leaves out the voters that have announced nothing.
@@ -87,7 +62,7 @@ func (s *Service) namesOfVoters(view *fleet.View, matches func(id string, offer 
 
 // whereToSetHelper names the voters on which to set a helper, while none can answer.
 func (s *Service) whereToSetHelper(view *fleet.View) string {
-	return cmp.Or(s.votersLackingHelper(view), s.name(s.node.ID()))
+	return cmp.Or(s.votersWithBrokenHelper(view), s.name(s.node.ID()))
 }
 
 // helperAdvice says where and how to set the helper, while none can answer.
@@ -126,11 +101,12 @@ func (s *Service) checkPause(view *fleet.View) {
 
 	leadsOthers := l != nil && view.Len() > 1
 	mustRenew := l != nil && (l.hasCertificates.Load() || hasForgottenCertificates(view))
-	lacksOwn := s.ownProblem(view) != nil
-	s.helperNeeded.Store(lacksOwn || mustRenew)
+	isOwnBroken := s.helpers.Own().Broken
+	s.helperNeeded.Store(mustRenew)
 
 	why := s.whyNoAnswer(view)
-	isMissed := mustRenew || (leadsOthers && lacksOwn) || (l != nil && (recorded.IsExpected() || view.HasLostHelper()))
+	isMissed := mustRenew || (leadsOthers && isOwnBroken) ||
+		(l != nil && (recorded.IsExpected() || view.HasLostHelper()))
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingRolloutPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
@@ -148,7 +124,7 @@ func (s *Service) checkPause(view *fleet.View) {
 		board.RaiseWith(paused, detail+". Start that machine, or give another voter a helper", "pacectl helper")
 		return
 	}
-	if recorded.IsExpected() && !mustRenew && s.votersLackingHelper(view) == "" {
+	if recorded.IsExpected() && !mustRenew && s.votersWithBrokenHelper(view) == "" {
 		detail += ". If you no longer use a helper, run: pacectl helper none"
 	}
 	board.RaiseOn(paused, detail, s.whereToSetHelper(view), suggest.Command(suggest.SetHelper))

@@ -187,7 +187,7 @@ func (h *Helpers) Usable() bool {
 // isUrgent ends that wait.
 func (h *Helpers) votersFor(view *fleet.View, m *fleet.Member, isUrgent bool) (voters []string) {
 	recorded := view.Helper().Voter
-	if recorded == "" { // Until the fleet records a helper, each leader runs its own.
+	if recorded == "" { // The leader is about to record its own helper.
 		if h.Usable() {
 			return []string{h.node.ID()}
 		}

@@ -28,7 +28,7 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 	done := api.Done{V: api.DocumentVersion, Text: text, Revision: s.node.View().Revision()}
 	view := s.node.View()
 	why := s.whyNoAnswer(view)
-	if why != "" && (s.helpers.Expected() || s.ownProblem(view) != nil) {
+	if why != "" && s.helpers.Expected() {
 		// The bundle runs anyway, because it may be what installs the helper.
 		done.Text += " It keeps its old values, because no helper can answer."
 		done.Incomplete = "no machine gets new values, because " + why

@@ -84,9 +84,6 @@ func (l *leader) updateRecord(seen string) error {
 func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	view := l.node.View()
 	recorded := view.Helper()
-	if !view.CanRecordHelper() {
-		return recorded, false
-	}
 
 	if voter := recorded.Voter; voter != "" {
 		if isVoter(view, voter) && l.helpers.hasNone(voter) && l.helpers.noVoterHasOne(view) {

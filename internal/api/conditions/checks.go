@@ -147,8 +147,7 @@ var (
 	// An operator, a recovery or `changes-lost` paused the rollout. Or the fleet needs a
 	// [helper](../provisioning/helpers.md#move-or-remove-the-helper), and no voter's helper can answer.
 	ProvisioningPaused = declare("provisioning-paused", Warning, suggest.SetHelper)
-	// A voter has a helper that cannot run. Until all machines can read format 2, each leader runs its own helper, so a
-	// voter without one counts too.
+	// A voter has a helper that cannot run.
 	ProvisioningHelperMissing = declare("provisioning-helper-missing", Warning, suggest.SetHelper)
 	// A [spare copy differs](../provisioning/helpers.md#compare-the-voters-helpers) from the fleet's helper.
 	HelpersDiffer = declare("helpers-differ", Warning, suggest.CompareHelpers)
