@@ -39,7 +39,7 @@ func (s *Service) DescribeHelper() *api.HelperStatus {
 func (s *Service) describeHelper(view *fleet.View) api.HelperStatus {
 	machine := func(id string) api.Machine { return api.Machine{ID: id, Name: view.LastNameOf(id)} }
 	out := api.HelperStatus{V: api.DocumentVersion, Copies: []api.Machine{}}
-	for _, id := range s.helpers.copies(view) {
+	for _, id := range s.helpers.situation(view).Copies() {
 		out.Copies = append(out.Copies, machine(id))
 	}
 	slicesx.SortFunc(out.Copies, func(a, b api.Machine) int { return display.CompareNames(a.Name, b.Name) })
@@ -87,7 +87,7 @@ func (s *Service) doubt(view *fleet.View, status api.HelperStatus, machines []st
 	}
 
 	var sentences []string
-	if !isVoter(view, recorded.Voter) || s.helpers.hasNone(recorded.Voter) {
+	if !isVoter(view, recorded.Voter) || s.helpers.situation(view).HasNone(recorded.Voter) {
 		sentences = append(sentences, "The fleet's helper is gone, because "+s.whyUnable(view, recorded.Voter)+
 			". Another voter's copy stands in")
 	}

@@ -100,9 +100,8 @@ func (s *Service) checkPause(view *fleet.View) {
 	recorded := view.Helper()
 
 	leadsOthers := l != nil && view.Len() > 1
-	mustRenew := l != nil && (l.hasCertificates.Load() || hasForgottenCertificates(view))
+	mustRenew := s.mustRenew(view)
 	isOwnBroken := s.helpers.Own().Broken
-	s.helperNeeded.Store(mustRenew)
 
 	why := s.whyNoAnswer(view)
 	isMissed := mustRenew || (leadsOthers && isOwnBroken) ||
@@ -130,6 +129,12 @@ func (s *Service) checkPause(view *fleet.View) {
 	board.RaiseOn(paused, detail, s.whereToSetHelper(view), suggest.Command(suggest.SetHelper))
 }
 
+// mustRenew reports whether this node leads a fleet with certificates. Those need a helper, even if none is recorded.
+func (s *Service) mustRenew(view *fleet.View) bool {
+	l := s.leader.Load()
+	return l != nil && (l.hasCertificates.Load() || hasForgottenCertificates(view))
+}
+
 // hasForgottenCertificates reports whether a member has a certificate that the recovered state does not list.
 func hasForgottenCertificates(view *fleet.View) bool {
 	if !view.Recovered() { // Most fleets need not read their members.
@@ -148,9 +153,9 @@ func hasForgottenCertificates(view *fleet.View) bool {
 func (s *Service) compareHelpers(view *fleet.View) {
 	reference := cmp.Or(view.Helper().Voter, s.node.ID())
 	var differing []string // such as "birch (script)"
-	if s.leader.Load() != nil && s.helpers.canAnswer(view, reference) {
+	if now := s.helpers.situation(view); s.leader.Load() != nil && now.CanAnswer(reference) {
 		wanted, _ := s.helpers.offerOf(reference)
-		for _, id := range s.helpers.copies(view) {
+		for _, id := range now.Copies() {
 			offer, _ := s.helpers.offerOf(id)
 			if parts := wanted.Digests.DifferingParts(offer.Digests); len(parts) > 0 {
 				differing = append(differing, s.name(id)+" ("+strings.Join(parts, ", ")+")")

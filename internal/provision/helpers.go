@@ -1,7 +1,6 @@
 package provision
 
-// This file tracks which voters have a helper, and chooses the voter whose helper answers for a machine.
-// The fleet records one voter. Another voter's copy stands in only if that voter cannot answer for standInAfter.
+// This file tracks which voters have a helper. Package choice decides from that whose helper answers.
 //
 // The machine stores a stand-in's whole answer, even for a renewal. Storing only the certificate would lock the machine
 // out of a database whose password that run of the helper has set.
@@ -12,17 +11,15 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 	"sync"
 	"time"
 
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/choice"
 	"pace-node/internal/provision/helper"
 )
-
-// standInAfter outlasts the restart of a node, so that an upgrade of pace-node uses no other copy of the helper.
-const standInAfter = 10 * time.Second
 
 // Members is what Helpers needs from its node. Any goroutine may call the methods.
 type Members interface {
@@ -41,6 +38,16 @@ type Offer struct {
 }
 
 func (o Offer) exists() bool { return o.Usable || o.Broken }
+
+func (o Offer) state() choice.Helper {
+	switch {
+	case o.Usable:
+		return choice.Works
+	case o.Broken:
+		return choice.Broken
+	}
+	return choice.None
+}
 
 // Helpers knows this node's helper, and what the other machines have announced about theirs.
 // The Service keeps it current, and rollouts read it too. It is safe for concurrent use.
@@ -164,88 +171,51 @@ func (h *Helpers) startTerm() {
 	clear(h.unableSince)
 }
 
-// Expected reports whether machines should have values from a helper, even if no voter can answer now.
-// Only a voter goes by the fleet's record, because a learner does not know the other machines' values.
-func (h *Helpers) Expected() bool {
-	view := h.node.View()
-	return h.Own().exists() || (view.Helper().IsExpected() && isVoter(view, h.node.ID()))
-}
-
-// Usable reports whether a helper can answer now, or may do so within standInAfter.
-func (h *Helpers) Usable() bool {
-	view := h.node.View()
-	recorded := view.Helper()
-	if recorded.Voter == "" {
-		return h.Own().Usable && recorded.Vacancy != fleet.HelperLeftOver
-	}
-	isAble, isAwaited := h.stateOf(view, recorded.Voter)
-	mayReturn := isAwaited && !h.hasRefused(recorded.Voter)
-	return isAble || mayReturn || len(h.copies(view)) > 0
-}
-
-// votersFor returns the voters that may answer for m now, in order. It returns none while the right voter is awaited.
-// isUrgent ends that wait.
-func (h *Helpers) votersFor(view *fleet.View, m *fleet.Member, isUrgent bool) (voters []string) {
-	recorded := view.Helper().Voter
-	if recorded == "" { // The leader is about to record its own helper.
-		if h.Usable() {
-			return []string{h.node.ID()}
-		}
-		return nil
-	}
-
-	for _, id := range []string{view.HelperVoterFor(m), recorded} {
-		switch isAble, isAwaited := h.stateOf(view, id); {
-		case isAble && !slices.Contains(voters, id):
-			voters = append(voters, id)
-		case isAwaited && !isUrgent && len(voters) == 0:
-			return nil
-		}
-	}
-	for _, id := range h.copies(view) {
-		if !slices.Contains(voters, id) {
-			voters = append(voters, id)
-		}
-	}
-	return voters
-}
-
-// copies returns the voters whose helper can answer now. This node comes first.
-func (h *Helpers) copies(view *fleet.View) (ids []string) {
-	for voter := range view.ReadVoters() {
-		switch {
-		case !h.canAnswer(view, voter.ID):
-		case voter.ID == h.node.ID():
-			ids = slices.Insert(ids, 0, voter.ID)
-		default:
-			ids = append(ids, voter.ID)
-		}
-	}
-	return ids
-}
-
-func (h *Helpers) canAnswer(view *fleet.View, id string) bool {
-	offer, _ := h.offerOf(id)
-	return offer.Usable && isVoter(view, id) && h.isOnline(id)
-}
-
-func (h *Helpers) isOnline(id string) bool { return h.node.Connected(id) && !h.isSilent(id) }
-
-// stateOf reports whether a machine's helper can answer, or else whether it is too early for a stand-in.
-func (h *Helpers) stateOf(view *fleet.View, id string) (isAble, isAwaited bool) {
-	isAble = h.canAnswer(view, id)
+// noteAbsences starts the wait for each voter whose helper cannot answer, and ends it for the others.
+func (h *Helpers) noteAbsences() {
+	now := h.situation(h.node.View())
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if isAble {
-		delete(h.unableSince, id)
-		return true, false
+	maps.DeleteFunc(h.unableSince, func(id string, _ time.Time) bool {
+		return now.CanAnswer(id) || !isVoter(now.View, id)
+	})
+	for voter := range now.View.ReadVoters() {
+		if !now.CanAnswer(voter.ID) && h.unableSince[voter.ID].IsZero() {
+			h.unableSince[voter.ID] = now.Now
+		}
 	}
-	if h.unableSince[id].IsZero() {
-		h.unableSince[id] = time.Now()
-	}
-	return false, time.Since(h.unableSince[id]) < standInAfter && isVoter(view, id)
 }
+
+// situation returns all that the choice of a helper depends on. It changes nothing.
+func (h *Helpers) situation(view *fleet.View) choice.Situation {
+	self := h.node.ID()
+	offers := map[string]choice.Offer{self: h.describe(self)}
+	for voter := range view.ReadVoters() {
+		offers[voter.ID] = h.describe(voter.ID)
+	}
+	return choice.Situation{View: view, Self: self, Offers: offers, Now: time.Now()}
+}
+
+func (h *Helpers) describe(id string) choice.Offer {
+	out := choice.Offer{Online: h.isOnline(id)}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	out.UnableSince = h.unableSince[id]
+	if offer, known := h.offers[id]; known {
+		out.Helper = offer.state()
+	}
+	return out
+}
+
+// Expected reports whether machines should have values from a helper, even if no voter can answer now.
+func (h *Helpers) Expected() bool { return h.situation(h.node.View()).ExpectsHelper() }
+
+// Usable reports whether a helper can answer now, or may do so within choice.StandInAfter.
+func (h *Helpers) Usable() bool { return h.situation(h.node.View()).Source() == choice.FromHelper }
+
+func (h *Helpers) isOnline(id string) bool { return h.node.Connected(id) && !h.isSilent(id) }
 
 // isKnownToDiffer reports whether a stand-in has announced this version, with other code than the fleet's helper.
 func (h *Helpers) isKnownToDiffer(view *fleet.View, standIn fleet.Helper) bool {
@@ -254,28 +224,6 @@ func (h *Helpers) isKnownToDiffer(view *fleet.View, standIn fleet.Helper) bool {
 		return false
 	}
 	return helper.OutlinesDiffer(view.HelperOutline(), offer.Digests.Outline())
-}
-
-// hasRefused reports whether a machine is online, and has announced that it has no helper that can be used.
-func (h *Helpers) hasRefused(id string) bool {
-	offer, known := h.offerOf(id)
-	return known && !offer.Usable && h.isOnline(id)
-}
-
-// hasNone reports whether a machine is online, and has announced that it has no helper, not even a broken one.
-func (h *Helpers) hasNone(id string) bool {
-	offer, known := h.offerOf(id)
-	return known && !offer.exists() && h.isOnline(id)
-}
-
-// noVoterHasOne reports whether hasNone holds for every voter.
-func (h *Helpers) noVoterHasOne(view *fleet.View) bool {
-	for voter := range view.ReadVoters() {
-		if !h.hasNone(voter.ID) {
-			return false
-		}
-	}
-	return true
 }
 
 func isVoter(view *fleet.View, id string) bool {

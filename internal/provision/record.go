@@ -31,7 +31,8 @@ func (l *leader) watchHelper() {
 			l.cfg.Logger.Debug("Cannot update the record of the helper. Retrying", "error", err.Error())
 		}
 
-		isGone := !l.helpers.Expected() && (view.Helper().Vacancy == fleet.HelperEnded || l.helpers.noVoterHasOne(view))
+		now := l.helpers.situation(l.node.View())
+		isGone := !now.ExpectsHelper() && (view.Helper().Vacancy == fleet.HelperEnded || now.NoVoterHasOne())
 		if isGone && !hasForgotten {
 			l.forgetRemovedHelper()
 		}
@@ -83,19 +84,20 @@ func (l *leader) updateRecord(seen string) error {
 // wantedRecord returns what the fleet should record, without a version, and whether the record may need a change.
 func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	view := l.node.View()
+	now := l.helpers.situation(view)
 	recorded := view.Helper()
 
 	if voter := recorded.Voter; voter != "" {
-		if isVoter(view, voter) && l.helpers.hasNone(voter) && l.helpers.noVoterHasOne(view) {
+		if isVoter(view, voter) && now.HasNone(voter) && now.NoVoterHasOne() {
 			return fleet.Helper{Vacancy: fleet.HelperEnded}, true
 		}
 		offer, _ := l.helpers.offerOf(voter)
 		isOther := func(version string) bool { return version != "" && version != recorded.Version }
-		return fleet.Helper{Voter: voter}, l.helpers.canAnswer(view, voter) && (isOther(offer.Version) || isOther(seen))
+		return fleet.Helper{Voter: voter}, now.CanAnswer(voter) && (isOther(offer.Version) || isOther(seen))
 	}
 
-	switch copies := l.helpers.copies(view); {
-	case recorded.Vacancy == fleet.HelperLeftOver && !l.helpers.noVoterHasOne(view):
+	switch copies := now.Copies(); {
+	case recorded.Vacancy == fleet.HelperLeftOver && !now.NoVoterHasOne():
 		return recorded, false
 	case recorded.Vacancy == fleet.HelperLeftOver:
 		return fleet.Helper{Vacancy: fleet.HelperEnded}, true

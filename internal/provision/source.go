@@ -12,6 +12,7 @@ import (
 	"pace-node/internal/api/metrics"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/provision/choice"
 	"pace-node/internal/provision/helper"
 	"pace-node/internal/queue"
 	"pace-node/internal/util/async"
@@ -23,8 +24,6 @@ const (
 	maxRemoteRuns = 48
 	// remoteTimeout is only a safeguard, because the other voter enforces its own --provision-helper-timeout.
 	remoteTimeout = 15 * time.Minute
-	// urgentSeconds is the time left to a certificate at which its renewal no longer waits for the helper's voter.
-	urgentSeconds = 20
 )
 
 // errNoVoter means that no helper can answer now. That is no failure of the machine, so its job starts over.
@@ -42,11 +41,9 @@ type sourcedAnswer struct {
 	rescued bool // see fleet.Answer
 }
 
-// voters returns the voters that may answer for j's machine now, in order.
-func (j *activeJob) voters() []string {
-	view := j.node.View()
-	left := view.FirstExpiry(&j.member) - time.Now().Unix()
-	return j.helpers.votersFor(view, &j.member, left > 0 && left <= urgentSeconds)
+// choose returns who answers for j's machine now.
+func (j *activeJob) choose() choice.Choice {
+	return j.helpers.situation(j.node.View()).Choose(&j.member)
 }
 
 // awaitVoter waits while the helper's voter may be restarting. It fails if no helper can answer after that.
@@ -56,17 +53,20 @@ func (j *activeJob) awaitVoter() error {
 			return errNoVoter
 		}
 	}
-	for len(j.voters()) == 0 {
-		if !j.helpers.Usable() || !async.Sleep(j.ctx, 100*time.Millisecond) {
+	for {
+		j.helpers.noteAbsences()
+		switch chosen := j.choose(); {
+		case len(chosen.Voters) > 0:
+			return nil
+		case !chosen.MustWait() || !async.Sleep(j.ctx, 100*time.Millisecond):
 			return errNoVoter
 		}
 	}
-	return nil
 }
 
 // askHelper returns the answer for j's machine. If the helper fails for a late renewal, the other copies get a try.
 func (j *activeJob) askHelper() (sourcedAnswer, error) {
-	voters := j.voters()
+	voters := j.choose().Voters
 	if len(voters) == 0 {
 		return sourcedAnswer{}, errNoVoter
 	}

@@ -30,7 +30,7 @@ var layers = []string{
 	"queue", "planner/downloads", "planner",
 	"api/socket", "api", "api/conditions", "api/describe", "api/metrics", "api/client", "api/server",
 	"store", // It knows files only by their digests, so it comes before what uses them.
-	"provision/certs", "provision/agent", "provision/helper", "provision",
+	"provision/certs", "provision/choice", "provision/agent", "provision/helper", "provision",
 	"membership/invite", "membership", "membership/leader", "membership/succession", "membership/recovery",
 	"membership/join",
 	// The executor's code comes after the API, the queue and joining, so that they cannot depend on it.
@@ -53,7 +53,7 @@ var pure = []string{
 	"util/durations", "util/display", "format/terms", "format/wire", "format/identity", "format/selector", "fleet",
 	"util/slicesx", "discovery", "formation", "enrollment",
 	"queue", "planner/downloads", "planner", "cli/hostplan", "bundle/list", "bundle/templates", "files/ledger",
-	"provision/certs",
+	"provision/certs", "provision/choice",
 }
 
 var (

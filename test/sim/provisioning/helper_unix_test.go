@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -22,15 +23,42 @@ const (
 	bom         = "\ufeff"
 )
 
-func TestFailingHelperIsReportedAndRetried_Quick(t *testing.T) {
+func TestTheHelperNeverRunsJustToLookForChanges(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		runs := s.TempFile("")
+		countRuns := func() int {
+			lines, err := os.ReadFile(runs)
+			s.Must(err)
+			return len(lines)
+		}
+		script := shebang + "echo >>'" + runs + "'\n" + printAnswer
+		helper := s.Script(script)
+		a, b := s.Pair(sim.Helper(helper))
+		s.Soon(a.ProvisionedBy(a), b.ProvisionedBy(a))
+		s.WriteFile(runs, "")
+
+		s.WriteFile(helper, script+" # edited")
+		a.Restart()
+		b.Restart()
+		time.Sleep(5 * time.Minute)
+		s.Equal(countRuns(), 0)
+
+		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: b.ID()}))) // control
+		s.Soon(func() bool { return countRuns() == 1 })
+	})
+}
+
+func TestIfTheHelperFailsTheMachineKeepsItsValues_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		helper := s.Script(shebang + printAnswer)
 		a, b := s.Pair(sim.Helper(helper))
 		s.Soon(b.ProvisionedBy(a))
+		before := b.Manifest()
 
-		s.WriteFile(helper, shebang+"exit 3")
+		s.WriteFile(helper, shebang+`echo '{"configuration":{"a":"other"}}'; exit 3`)
 		s.Must(a.Do(api.Reapply.With(api.ApplyRequest{ID: b.ID()})))
 		s.Within(time.Hour, a.Reports("provisioning-failing", "exit code 3", "pacectl show "+b.Name))
+		s.Equal(b.Manifest(), before)
 
 		s.WriteFile(helper, shebang+printAnswer)
 		s.Within(2*time.Hour, a.Clears("provisioning-failing"), a.Counts(provisioned, 3))

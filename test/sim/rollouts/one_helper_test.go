@@ -13,7 +13,7 @@ import (
 
 // The fleet records one voter whose helper answers, whoever leads.
 
-func TestOldRowDoesNotReturnUnderAnotherLeader_Quick(t *testing.T) {
+func TestOneVotersHelperAnswersWhoeverLeads_Quick(t *testing.T) {
 	runWithCopies(t, 3, 1, func(s *copiesSite) {
 		alder, birch, cedar, web := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
 		s.giveCopies(0, alder, birch, cedar)

@@ -13,7 +13,7 @@ import (
 
 // Each answer records the helper's version and the machine's name. If either changes, the machine is outdated.
 
-func TestEditOfTheHelperMakesMachinesOutdated_Quick(t *testing.T) {
+func TestAnEditOfTheHelperMakesMachinesOutdated_Quick(t *testing.T) {
 	withAndWithoutBundle(t, 1, 2, func(s *copiesSite, start func()) {
 		alder, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
 		s.giveCopies(0, alder)
