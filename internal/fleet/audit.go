@@ -177,6 +177,9 @@ func (c AuditMany) apply(tx *transaction) *refusal {
 		}
 	}
 
+	if c.What == ActionChangesLost {
+		tx.noteLoss(c.Machines)
+	}
 	tx.auditMachines(c.What, c.Group, c.Detail, auditMachinesOf(c.Machines)...)
 	return cmp.Or(checkText("action", c.What, maxWord), checkText("group", c.Group, maxDigest))
 }

@@ -56,7 +56,7 @@ func TestNoFullListBlocksARemovalOrARestore(t *testing.T) {
 			}
 		}},
 		{"skips", false, func(_ *testing.T, s *State) {
-			s.view.Rollout().Skips = slices.Repeat([]Skip{{PushChange(1), "env=staging"}}, maxSkips)
+			s.view.Rollout().Skips = slices.Repeat([]Skip{{Change: PushChange(1), Stage: "env=staging"}}, maxSkips)
 		}},
 		{"worked", false, func(_ *testing.T, s *State) {
 			label := Part{Kind: OfLabel, Name: "role", Value: "db"}

@@ -61,6 +61,10 @@ func (c Command) since() int {
 		}
 	case SetHelper, MissApply:
 		return helperFormat
+	case AddSkip:
+		if payload.Skip.UnhealthySince != 0 {
+			return fieldsFormat
+		}
 	case AddFormer:
 		return formersFormat
 	case SetProvision:

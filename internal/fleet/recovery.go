@@ -74,7 +74,7 @@ func (c Recover) edit(tx *transaction, m *Member) *refusal {
 	tx.dropEndedApprovals()
 
 	// Removed machines, old secrets and old labels may be back. So nothing rolls out until an operator has looked.
-	tx.putSetting(SettingRolloutPaused, "true")
+	tx.pause(PausedByRecovery)
 
 	tx.audit(ActionRecover, m.ID, "")
 	return checkText("recovery id", c.RecoveryID, wire.MaxRecoveryID)
@@ -210,7 +210,7 @@ func (c TakeOver) apply(tx *transaction) *refusal {
 
 	// Pause now, although the Recover command that follows pauses too.
 	// A restored voter takes a state without a pause as the operator's resume, and then trusts the old signer list.
-	tx.putSetting(SettingRolloutPaused, "true")
+	tx.pause(PausedByRecovery)
 	tx.revoke([]Member{old}, nil)
 	return nil
 }

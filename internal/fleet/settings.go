@@ -100,16 +100,17 @@ func (c Set) apply(tx *transaction) *refusal {
 		return r
 	}
 
-	tx.putSetting(c.Name, value)
 	tx.establish()
 	// Pausing and resuming have their own actions in the audit log.
 	switch {
 	case c.Name != SettingRolloutPaused:
+		tx.putSetting(c.Name, value)
 		tx.audit(ActionSet, "", c.Name+"="+value)
-	case tx.Bool(SettingRolloutPaused):
+	case value == "true":
+		tx.pause(PausedByOperator)
 		tx.audit(ActionQueuePause, "", "")
 	default:
-		tx.data.Recovery.Paused = false
+		tx.resume()
 		tx.audit(ActionQueueResume, "", "")
 	}
 	return nil

@@ -67,7 +67,7 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	base.data.Revision++
 	// c.V is the format that this command needs. The state records the newest format so far,
 	// because a machine that joins must be able to read that format. So a later, simpler command must not lower it.
-	base.data.Format = max(base.data.Format, c.V)
+	base.raiseFormat(c.V)
 
 	tx := transaction{View: new(base), cmd: &c, result: Result{Revision: base.data.Revision}}
 	if r := tx.apply(); r != nil {

@@ -3,8 +3,8 @@ package membership
 // An only voter that has lost changes pauses the rollout, as a recovery does, because removed machines may be back.
 // A witness may lie, so each member can cause only one pause. With several voters, a witness only causes a warning.
 //
-// The pause is the ordinary setting. Its reason is an entry in the audit log, which all voters get and all versions
-// can read. That log drops its old entries, so each voter also saves the reason in its record.
+// The pause is the ordinary setting, and fleet.Pause has its reason. Formats 1 and 2 forget the reason and the
+// witnesses with the audit log's old entries, so each voter also saves both in its record.
 
 import (
 	"cmp"
@@ -30,13 +30,8 @@ const (
 
 // PausedByLoss reports whether the fleet has lost changes, and no operator has resumed the rollout since.
 func (status *Status) PausedByLoss() bool {
-	for entry := range status.Fleet.AuditBackward() {
-		switch entry.What {
-		case fleet.ActionChangesLost:
-			return true
-		case fleet.ActionQueueResume:
-			return false
-		}
+	if reason := status.Fleet.Pause().Reason; reason != "" {
+		return reason == fleet.PausedByLoss
 	}
 	return status.Loss.Paused && status.Fleet.Bool(fleet.SettingRolloutPaused)
 }
@@ -121,12 +116,7 @@ func (r *Replica) noteReturn(id string) error {
 
 // currentLoss returns the saved pause and its witnesses, updated from the fleet's state.
 func (status *Status) currentLoss() statedir.Loss {
-	ids := slices.Clone(status.Loss.Witnesses)
-	for entry := range status.Fleet.AuditBackward() {
-		if entry.What == fleet.ActionChangesLost {
-			ids = append(ids, slicesx.Map(entry.Machines, func(m fleet.AuditMachine) string { return m.ID })...)
-		}
-	}
+	ids := slices.Concat(status.Loss.Witnesses, status.Fleet.Witnesses())
 	slices.Sort(ids)
 
 	loss := statedir.Loss{Paused: status.PausedByLoss()}

@@ -42,10 +42,10 @@ func (p *Plan) contentOf(c fleet.Change) fleet.Change {
 func (p *Plan) gatherDoubts(wanted map[fleet.Change]bool) {
 	p.doubts = map[fleet.Change]*doubt{}
 	resumed := map[fleet.Change]int64{}
-	for _, skip := range p.rollout.Skips {
-		if since, ok := skip.UnhealthySince(); ok {
+	for _, skip := range p.view.Skips() {
+		if skip.UnhealthySince > 0 {
 			content := p.contentOf(skip.Change)
-			resumed[content] = max(resumed[content], since)
+			resumed[content] = max(resumed[content], skip.UnhealthySince)
 		}
 	}
 
@@ -167,7 +167,7 @@ func (p *Plan) SkipsOfUnhealthy(name string) (skips []fleet.Skip) {
 			}
 			if p.unhealthyStopper(c, m) != nil {
 				seen[c] = true
-				skips = append(skips, fleet.SkipUnhealthy(c, p.doubts[p.contentOf(c)].latestSince))
+				skips = append(skips, p.view.SkipUnhealthy(c, p.doubts[p.contentOf(c)].latestSince))
 			}
 		}
 	}

@@ -51,7 +51,7 @@ type Loss struct {
 	// AbsentTerm is raft's term when Absent was last known to be right. Each start of an only voter begins a new term.
 	AbsentTerm uint64 `json:"absent_term,omitempty"`
 
-	// These two come from the fleet's audit log, which drops its old entries.
+	// These two come from the fleet's state, which forgets them in formats 1 and 2.
 	Paused    bool     `json:"paused,omitempty"`    // the rollout is paused because of the loss
 	Witnesses []string `json:"witnesses,omitempty"` // the sorted ids of the members that have caused such a pause
 }

@@ -49,6 +49,21 @@ func loseRemoval(s *sim.Sim) (x *shops, removed, witness *sim.Machine) {
 	return x, removed, witness
 }
 
+func overflowAuditLog(s *sim.Sim, leader *sim.Machine) {
+	for range 1001 {
+		_, err := leader.API().Manager.Propose(s.Context(), fleet.Command{Payload: fleet.Audit{What: "test"}})
+		s.Must(err)
+	}
+}
+
+// moveToFormat3 commits a command of that format. Without a push, it changes nothing else.
+func moveToFormat3(s *sim.Sim, leader *sim.Machine) {
+	skip := fleet.AddSkip{Skip: fleet.Skip{Change: fleet.PushChange(1), UnhealthySince: 1}}
+	_, err := leader.API().Manager.Status().Replica.Raft.Apply(s.Context(), fleet.Command{Payload: skip})
+	s.Must(err)
+	s.Soon(func() bool { return leader.View().FormatInUse() >= 3 })
+}
+
 func TestRemovedMachineGetsNoNewSecretAfterASnapshot(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		x, removed, witness := loseRemoval(s)
@@ -64,12 +79,13 @@ func TestRemovedMachineGetsNoNewSecretAfterASnapshot(t *testing.T) {
 
 		// The pause outlasts its entry in the audit log, and a power cut.
 		witness.Stop()
-		for range 1001 {
-			_, err := voter.API().Manager.Propose(s.Context(), fleet.Command{Payload: fleet.Audit{What: "test"}})
-			s.Must(err)
-		}
+		overflowAuditLog(s, voter)
 		voter.Crash()
 		s.Soon(voter.Start().Leads, voter.HasProblem(changesLost, witness.Name, "renewals", "rollout resume"))
+		wantSent(s, voter, removed, "old")
+
+		// Only the voter's record still has the reason, so the migration cannot find it.
+		moveToFormat3(s, voter)
 		wantSent(s, voter, removed, "old")
 
 		s.Must(voter.Resume())
@@ -107,6 +123,24 @@ func TestPauseAfterALossOutlastsAnElection(t *testing.T) {
 		x.voter.HandOver(next)
 
 		s.Soon(isPaused(next), next.HasProblem(changesLost, "rollout resume"))
+		wantSent(s, next, removed)
+		s.Must(next.Resume())
+		wantSent(s, next, witness, "new", "old")
+	})
+}
+
+func TestNewVoterKnowsOfALossThatTheAuditLogHasDropped(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		x, removed, witness := loseRemoval(s)
+		witness.Start()
+		s.Within(time.Minute, isPaused(x.voter))
+		moveToFormat3(s, x.voter)
+		overflowAuditLog(s, x.voter)
+		x.setSecret(x.voter, "new")
+		next := x.voter.MakeVoter(x.addLearner(x.voter))
+		x.voter.HandOver(next)
+
+		s.Soon(next.HasProblem(changesLost, witness.Name, "rollout resume"), witness.Follows(next))
 		wantSent(s, next, removed)
 		s.Must(next.Resume())
 		wantSent(s, next, witness, "new", "old")
