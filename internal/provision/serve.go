@@ -20,6 +20,8 @@ import (
 // catchUpTimeout is how long a voter waits for the leader's latest change of a machine.
 const catchUpTimeout = 5 * time.Second
 
+var errOtherMachine = api.Busy("it knows the machine with another name or other labels", "")
+
 // readOwn reads this node's helper again, and passes on any news. It fails unless that helper can be used.
 func (s *Service) readOwn(ctx context.Context) (version string, _ error) {
 	version, isNew, err := s.helpers.readOwn(ctx)
@@ -30,8 +32,22 @@ func (s *Service) readOwn(ctx context.Context) (version string, _ error) {
 	return version, err
 }
 
-// runOwn runs this node's helper. It reads the version first, so an edit during the run leaves the machine outdated.
-func (s *Service) runOwn(ctx context.Context, input []byte) (answer sourcedAnswer, err error) {
+// runOwn is the only way to run this node's helper, so --provision-workers limits all runs together: jobs, dry runs,
+// another leader's orders, and what is left of an earlier term.
+//
+// It calls readInput only once it may run, because a label may be removed during the wait.
+// It reads the version first, so an edit during the run leaves the machine outdated.
+func (s *Service) runOwn(ctx context.Context, readInput func() ([]byte, error)) (answer sourcedAnswer, _ error) {
+	release, ok := s.ownRuns.acquire(ctx)
+	if !ok {
+		return answer, ctx.Err()
+	}
+	defer release()
+	input, err := readInput()
+	if err != nil {
+		return answer, err
+	}
+
 	version, err := s.readOwn(ctx)
 	if err != nil { // The health checks report that, and the queue waits.
 		return answer, errNoVoter
@@ -63,17 +79,7 @@ func (s *Service) RunHelper(ctx context.Context, r api.HelperRequest) (api.Helpe
 		return api.HelperReply{Error: "its certificate request cannot be used: " + err.Error()}, nil
 	}
 
-	release, ok := s.servedRuns.acquire(ctx)
-	if !ok {
-		return api.HelperReply{}, ctx.Err()
-	}
-	defer release()
-	input, err := s.awaitInput(ctx, r)
-	if err != nil {
-		return api.HelperReply{}, err
-	}
-
-	answer, err := s.runOwn(ctx, input)
+	answer, err := s.runOwn(ctx, func() ([]byte, error) { return s.awaitInput(ctx, r) })
 	if err == nil {
 		err = s.checkNames(answer.Answer)
 	}
@@ -81,6 +87,8 @@ func (s *Service) RunHelper(ctx context.Context, r api.HelperRequest) (api.Helpe
 	switch failure, isFailure := errors.AsType[*helper.Error](err); {
 	case err == nil:
 		reply.Answer = encode(answer.Answer)
+	case errors.Is(err, errOtherMachine):
+		return api.HelperReply{}, err
 	case errors.Is(err, errNoVoter) || ctx.Err() != nil: // This node may be stopping. The leader tries again.
 		return api.HelperReply{}, errNoVoter
 	case isFailure:
@@ -123,7 +131,7 @@ func (s *Service) awaitInput(ctx context.Context, r api.HelperRequest) ([]byte, 
 		}
 		// Once this voter has caught up, a difference means that the machine has changed since. Its job starts over.
 		if view.Revision() >= r.Revision || !async.Sleep(ctx, 5*time.Millisecond) {
-			return nil, api.Busy("it knows the machine with another name or other labels", "")
+			return nil, errOtherMachine
 		}
 	}
 }

@@ -124,7 +124,12 @@ func (j *activeJob) helperFailed(err error) error {
 // ask runs one voter's helper for j's machine.
 func (j *activeJob) ask(voter string) (sourcedAnswer, error) {
 	if voter == j.node.ID() {
-		return j.runOwn(j.ctx, j.input())
+		return j.runOwn(j.ctx, func() ([]byte, error) {
+			if !j.readState() {
+				return nil, notMember(j.member.ID)
+			}
+			return j.input(), nil
+		})
 	}
 
 	reply, err := j.orderRun(voter)

@@ -222,7 +222,6 @@ func runWithRemoteHelper(t *testing.T, settings func(*node.Config), f func(s *co
 }
 
 func TestHelpersVoterLimitsItsWorkers(t *testing.T) {
-	oneWorker := func(c *node.Config) { c.Settings.Provision.Workers = 1 }
 	runWithRemoteHelper(t, oneWorker, func(s *copiesSite, voter *host) {
 		s.alter(func(c *helperCopy) { c.takes = 8 * time.Second }, voter) // The wait must not count for the timeout.
 		before := s.helperRuns(voter)

@@ -1,0 +1,49 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/node"
+)
+
+func oneWorker(c *node.Config) { c.Settings.Provision.Workers = 1 }
+
+// onEitherVoter runs f with the helper on the leader, and on another voter. That helper has one worker.
+func onEitherVoter(t *testing.T, learners int, f func(s *copiesSite, voter *host)) {
+	for index, name := range []string{"on the leader", "on another voter"} {
+		t.Run(name, func(t *testing.T) {
+			runWithCopies(t, 3, learners, func(s *copiesSite) {
+				s.restart(s.hosts[0], func(c *node.Config) { c.Settings.Provision.Workers = 8 })
+				s.giveCopy(s.hosts[index], s.newCopy(0), oneWorker)
+				s.makeLeader(s.hosts[0])
+				s.wantToken("old", s.hosts...)
+				f(s, s.hosts[index])
+			})
+		})
+	}
+}
+
+func TestEveryRunOfTheHelperTakesAWorker(t *testing.T) {
+	onEitherVoter(t, 1, func(s *copiesSite, voter *host) {
+		cedar, web := s.hosts[2], s.hosts[3]
+		s.alter(func(c *helperCopy) { c.takes, c.token = 8*time.Second, "new" }, voter)
+		s.ctl("apply", web.Name, "--no-wait")
+		job := s.pacectl("apply", cedar.Name, "--dry-run")
+		chosen := s.pacectl("apply", cedar.Name, "--dry-run", "--on="+voter.Name)
+		s.wantExit(job, 0)
+		s.wantExit(chosen, 0)
+		s.wantToken("new", web)
+
+		// A dry run outlasts the term of its leader.
+		s.setToken("newer", voter)
+		before := s.helperRuns(voter)
+		earlier := s.pacectl("apply", cedar.Name, "--dry-run")
+		s.until(patience, func() bool { return s.helperRuns(voter) > before })
+		s.makeLeader(cedar)
+		s.ctl("apply", web.Name)
+		s.until(patience, earlier.hasExited)
+		s.Equal(storedSetting(web, "token"), "newer")
+		s.alter(func(c *helperCopy) { s.Equal(c.mostAtOnce, 1) }, voter)
+	})
+}
