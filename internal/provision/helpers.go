@@ -35,6 +35,7 @@ type Offer struct {
 	Broken  bool
 	Version string // empty until the machine has read its helper; see fleet.Helper
 	Digests helper.Digests
+	Workers int // its --provision-workers, or 0 if that is unknown
 }
 
 func (o Offer) exists() bool { return o.Usable || o.Broken }
@@ -137,6 +138,7 @@ func (h *Helpers) noteAnnouncement(id string, a wire.Announce) {
 	defer h.mu.Unlock()
 	h.offers[id] = Offer{
 		Usable: a.Provisions, Broken: a.HelperBroken, Version: a.HelperVersion, Digests: a.HelperDigests,
+		Workers: max(a.HelperWorkers, 0),
 	}
 	delete(h.silent, id)
 }
@@ -146,7 +148,7 @@ func (h *Helpers) noteRepair(id, version string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.offers[id].Usable {
-		h.offers[id] = Offer{Usable: true, Version: version}
+		h.offers[id] = Offer{Usable: true, Version: version, Workers: h.offers[id].Workers}
 	}
 }
 

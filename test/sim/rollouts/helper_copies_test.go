@@ -40,10 +40,11 @@ const (
 type helperCopy struct {
 	script    string // a file; the answer's setting "port" is its last word
 	arguments string
-	token     string        // the inventory's row for each machine; without it, the helper defers
-	signer    *copySigner   // nil if the helper signs nothing
-	life      time.Duration // of its certificates
-	takes     time.Duration // for one answer
+	token     string          // the inventory's row for each machine; without it, the helper defers
+	signer    *copySigner     // nil if the helper signs nothing
+	life      time.Duration   // of its certificates
+	takes     time.Duration   // for one answer
+	hangsFor  map[string]bool // by the machine's id
 	fails     bool
 	amend     func(helper.Input, *helper.Answer) // changes each answer; may be nil
 
@@ -147,6 +148,9 @@ func (s *copiesSite) runCopy(ctx context.Context, c *helperCopy, command process
 		c.running++
 		c.mostAtOnce = max(c.mostAtOnce, c.running)
 		takes = c.takes
+		if c.hangsFor[input.Identity] {
+			takes = time.Hour
+		}
 	})
 	if takes > 0 {
 		async.Sleep(ctx, min(takes, command.Timeout))

@@ -47,3 +47,36 @@ func TestEveryRunOfTheHelperTakesAWorker(t *testing.T) {
 		s.alter(func(c *helperCopy) { s.Equal(c.mostAtOnce, 1) }, voter)
 	})
 }
+
+func TestHangingHelperDelaysAHealthyMachineByOneTimeout(t *testing.T) {
+	const oneTimeout = 12 * time.Second // and a margin for the rest of the job
+	onEitherVoter(t, 4, func(s *copiesSite, voter *host) {
+		healthy, hanging := s.hosts[0], s.hosts[1:]
+		hangsFor := map[string]bool{}
+		for _, h := range hanging {
+			hangsFor[h.ID()] = true
+		}
+		s.alter(func(c *helperCopy) { c.hangsFor = hangsFor }, voter)
+		wantPromptAnswer := func(token string) {
+			s.Helper()
+			s.setToken(token, voter)
+			s.ctl("apply", healthy.Name, "--no-wait")
+			s.Within(oneTimeout, func() bool { return storedSetting(healthy, "token") == token })
+		}
+
+		for _, h := range hanging {
+			s.ctl("apply", h.Name, "--no-wait")
+		}
+		wantPromptAnswer("during first attempts")
+		s.wait(time.Minute)
+		wantPromptAnswer("during retries")
+
+		s.setToken("", voter)
+		s.wantExit(s.pacectl("apply", healthy.Name), 75)
+		wantPromptAnswer("after a deferral")
+
+		s.setToken("new machine", voter)
+		joiner := s.add()
+		s.Within(oneTimeout, func() bool { return storedSetting(joiner, "token") != "" })
+	})
+}
