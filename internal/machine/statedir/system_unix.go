@@ -65,8 +65,8 @@ func checkPath(path string, want kind) error {
 	return nil
 }
 
-// openLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
-func openLock(path string) (*os.File, error) {
+// OpenLock opens and locks a file, or returns ErrInUse. The lock ends with the process.
+func OpenLock(path string) (*os.File, error) {
 	// Do not follow a link at path, and do not block if path is a special file.
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, fileMode)
 	if err != nil {
