@@ -17,20 +17,23 @@ func Encode(doc any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %T: %w", doc, err)
 	}
+	return EscapeJSON(raw), nil
+}
 
-	// Write each unprintable character as a JSON escape, so that text from another machine cannot control the terminal.
-	// JSON escapes are UTF-16, so one character may need two of them.
+// EscapeJSON returns compact JSON as a line in which each unprintable character is a JSON escape.
+// So text from another machine cannot control the terminal.
+func EscapeJSON(raw []byte) []byte {
 	out := make([]byte, 0, len(raw)+1)
 	for _, r := range string(raw) {
 		if unicode.IsPrint(r) {
 			out = utf8.AppendRune(out, r)
 			continue
 		}
-		for _, unit := range utf16.AppendRune(nil, r) {
+		for _, unit := range utf16.AppendRune(nil, r) { // JSON escapes are UTF-16, so a character may need two.
 			out = fmt.Appendf(out, `\u%04x`, unit)
 		}
 	}
-	return append(out, '\n'), nil
+	return append(out, '\n')
 }
 
 // fillIn sets the field V to DocumentVersion in the struct that doc points to. It ignores any other kind of doc.

@@ -83,6 +83,10 @@ func (f *testFleet) NotLeader() error      { return errors.New("not the leader")
 func (f *testFleet) DiskFailed(_ context.Context, cause, _ string) error { return errors.New(cause) }
 func (f *testFleet) Status() wire.QueryAnswer                            { return wire.QueryAnswer{} }
 
+func (f *testFleet) Values(context.Context, api.ValuesRequest) (api.StoredAnswer, error) {
+	return api.StoredAnswer{}, errors.ErrUnsupported
+}
+
 func (f *testFleet) View() *fleet.View {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -44,7 +44,7 @@ var layers = []string{
 	"cli/hostplan",
 	"cli/sshkey", "cli/ui", "cli/local", "cli/workstation", "cli/direct", "cli/viassh", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing", "cli/await", "cli/limited", "cli/review", "cli/confirmation",
-	"cli/export", "cli/runclient", "cli/doctor", "cli/setup", "cli/markdown", "cli/pager", "cli",
+	"cli/export", "cli/runclient", "cli/doctor", "cli/setup", "cli/markdown", "cli/pager", "cli/values", "cli",
 }
 
 // pure are the packages that decide. They use no I/O, clock, randomness, log, lock or goroutine.

@@ -117,3 +117,23 @@ func onlyReading(rights uint32) uint32 {
 	}
 	return rights & (fileRead | fileExecute)
 }
+
+// letsOthersChange reports whether a folder with this list and owner lets another account replace it or its entries.
+// With orAdd, it is enough that such an account can add an entry. Here, a service's account counts as another.
+func (list dacl) letsOthersChange(owner, self string, orAdd bool) bool {
+	const (
+		trustedInstaller = "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"
+		inheritOnly      = 0x8
+		replaces         = genericAll | 0x40 | 0x10000 | 0x40000 | 0x80000 // delete a child or itself; set list or owner
+		adds             = 0x40000000 | 0x2 | 0x4                          // generic write; add a file or a folder
+	)
+	isOther := func(sid string) bool {
+		isService := strings.HasPrefix(sid, "S-1-5-80-") || sid == "S-1-5-19" || sid == "S-1-5-20"
+		return sid != self && sid != trustedInstaller && (isService || !isPrivileged(sid, self))
+	}
+
+	return isOther(owner) || slices.ContainsFunc(list, func(e ace) bool {
+		changes := e.rights&replaces != 0 || (orAdd && e.rights&adds != 0)
+		return changes && e.kind != deny && e.flags&inheritOnly == 0 && !e.isForOwner() && isOther(e.sid)
+	})
+}

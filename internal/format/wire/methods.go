@@ -66,7 +66,7 @@ var Methods = []MethodInfo{
 	{Method: MethodAdminOp, Name: "AdminOp", Access: AccessAdministrator, MaxRequest: 1 << 20,
 		MaxReply: MaxStatusAnswer},
 	// The confirmation of a recovery carries all versions of the signer list, which may have 2 MiB.
-	{Method: MethodLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 4 << 20, MaxReply: MaxAnswer},
+	{Method: MethodLocalOp, Name: "LocalOp", Access: AccessLocal, MaxRequest: 4 << 20, MaxReply: MaxStatusAnswer},
 	{Method: MethodRedeem, Name: "Redeem", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 10,
 		OncePerConnection: true},
 	{Method: MethodRecoveryInfo, Name: "RecoveryInfo", Access: AccessAnybody, MaxRequest: 1 << 10, MaxReply: 4 << 20},

@@ -75,6 +75,8 @@ type Agent struct {
 	configured bool     // a configuration was installed since this node started
 	writing    bool
 	token      string // the random part of the lease
+
+	installed chan struct{} // closed and replaced, under mu, after each install
 }
 
 // Open reads the folder, and completes a change that a crash interrupted.
@@ -89,6 +91,8 @@ func Open(cfg Config) (*Agent, error) {
 		token:   randomID(),
 		disk:    make(chan struct{}, 1),
 		checked: time.Now(),
+
+		installed: make(chan struct{}),
 	}
 	if err := a.store.prepare(); err != nil {
 		return nil, fmt.Errorf("cannot use the folder %s: %w; fix its permissions, or move it away", cfg.Dir, err)
@@ -329,6 +333,8 @@ func (a *Agent) install(ctx context.Context, next manifest, files []file) error 
 	a.damage = nil
 	a.suspect = false
 	a.configured = true
+	close(a.installed)
+	a.installed = make(chan struct{})
 	return nil
 }
 

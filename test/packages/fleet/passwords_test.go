@@ -37,6 +37,7 @@ func TestNoOrdinaryAccountFindsAPassword(t *testing.T) {
 	}
 
 	giveProxyAndHelper(voter)
+	giveToService(db)
 	giveSecret(voter, db)
 	giveToRuns(voter)
 	voter.Write("/root/passphrase", mark+"-passphrase")
@@ -68,6 +69,12 @@ func giveProxyAndHelper(voter *kit.Host) {
 		"PACE_PROXY=http://voter:"+mark+"-proxy@127.0.0.1:3128 "+
 			"pace-node --install-service --provision-helper=/usr/local/bin/helper")
 	voter.AwaitMachines(3, "provisioning", "provisioned")
+}
+
+// giveToService copies the helper's answer for a group of its own.
+func giveToService(db *kit.Host) {
+	db.Run("groupadd shop", "pacectl values --to=/etc/shop/values --group=shop --all --then=true",
+		"grep -q "+mark+" /etc/shop/values/configuration.json")
 }
 
 // printPasswords is a line with which a careless script shows the secret and the helper's answer.
@@ -117,13 +124,14 @@ func failInHelper(voter *kit.Host) {
 
 // showAll prints all that an account can get from the node and the system, apart from files.
 const showAll = `
-for page in api/state api/machines api/machine api/output metrics healthz readyz; do
+for page in api/state api/machines api/machine api/output api/values metrics healthz readyz; do
 	curl -s "http://127.0.0.1:6690/$page?id=host2"
 done
 curl -s http://127.0.0.1:6690/api/machines # The list of all.
 for command in status machines 'show host2' log 'history host2' 'output host2' rollout queue helper node secret; do
 	pacectl $command --json
 done
+pacectl values
 journalctl -q -o export
 systemctl show 'pace-node*'
 cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ

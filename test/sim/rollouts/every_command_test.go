@@ -113,6 +113,7 @@ var commandsWithoutRow = map[string][]string{
 		"doctor", "debug", "node", "secret", "secret list", "backup", "--cluster-status", "--enroll-list",
 	},
 	"it changes only the workstation":                          {"render", "new", "use"},
+	"it changes only a folder, and needs no voter":             {"values"},
 	"it only opens a login":                                    {"ssh", "dashboard"},
 	"it needs ssh and systemd, so test/packages/setup runs it": {"init", "add"},
 	"it is for a fleet without voters, and needs an idle host": {"restore"},
