@@ -52,6 +52,7 @@ const (
 
 	ActionSet          = "set"
 	ActionLabel        = "label"
+	ActionRows         = "rows" // its detail has the changes of labels
 	ActionSetSecret    = "set-secret"
 	ActionRemoveSecret = "remove-secret"
 	ActionSigners      = "signers"

@@ -47,7 +47,7 @@ func (b Brakes) ShouldRenew(v *View, m *Member, now int64) bool {
 // failsWithoutChange reports whether a bundle that once worked on the machine has failed there with nothing new, or in
 // a revert. That stays true during a retry.
 func (d *Deployment) failsWithoutChange() bool {
-	isNew := func(c Change) bool { return c.Kind != OfApply } // "pacectl apply" only runs the same scripts again.
+	isNew := func(c Change) bool { return !c.OnlyRepeats() }
 	resultIsLate := (d.State == AttemptMissing || d.State == AttemptOverdue) && !d.Adopt
 
 	switch {

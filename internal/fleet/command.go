@@ -65,6 +65,8 @@ func (c Command) since() int {
 		if payload.Skip.UnhealthySince != 0 {
 			return fieldsFormat
 		}
+	case SetRows:
+		return inventoryFormat
 	case AddFormer:
 		return formersFormat
 	case SetProvision:
@@ -183,6 +185,9 @@ func ForLearners(cmd []byte) (others []byte, subject string) {
 
 	if payload, ok := c.Payload.(redactor); ok {
 		c.Payload = payload.redacted()
+		if _, isHidden := c.Payload.(empty); isHidden {
+			return EmptyCommand(c.V), ""
+		}
 		// Do not shorten any text here. Learners would then accept a command that the voters have refused.
 		return c.encodeUnchanged(), ""
 	}

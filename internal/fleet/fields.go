@@ -146,6 +146,11 @@ func (m *Member) privateFields() []field {
 		{144, &m.Origin.Rescued},
 		{145, &m.Origin.Expired},
 		{146, &m.Origin.Missed},
+		{150, &m.Row.Name},
+		{151, &m.Row.Labels},
+		{152, &m.Row.Values},
+		{153, &m.Row.Changed},
+		{154, &m.Renamed},
 	}
 }
 

@@ -54,7 +54,7 @@ func (v *View) HasLostHelper() bool {
 	if v.Helper() != (Helper{}) || !v.Recovered() {
 		return false
 	}
-	valuesCount := v.RecoveredSincePush()
+	valuesCount := v.RecoveredSincePush() && !v.HasInventory() // Otherwise the values are rows.
 	for m := range v.ReadMembers() {
 		if m.ForgottenCertificate || (valuesCount && m.Provision.HasValues()) {
 			return true

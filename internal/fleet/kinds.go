@@ -52,6 +52,7 @@ var kinds = []kind{
 	{"merge-into", MergeInto{}, toAll},
 	{"append-signer-list", AppendSignerList{}, toAll},
 	{"set-helper", SetHelper{}, toAll},
+	{"set-rows", SetRows{}, toAll},
 
 	{"set-provision", SetProvision{}, toVoters}, // and to the member that it is about
 	{"miss-apply", MissApply{}, toVoters},

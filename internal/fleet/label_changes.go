@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"slices"
+	"strings"
 
 	"pace-node/internal/format/terms"
 )
@@ -23,7 +24,7 @@ const (
 
 	// Limits of all changes together. Beyond them, the oldest are dropped. Machines keep the labels that they have.
 	maxLabelChanges     = MaxMembers
-	maxLabelChangeBytes = 4 << 20
+	MaxLabelChangeBytes = 4 << 20
 )
 
 // LabelChange is a signed change of labels. It is read-only.
@@ -81,16 +82,17 @@ func (v *View) LabelSigners(id string) map[string]string {
 }
 
 // keepLabelChange stores a change for some members, and drops what it makes obsolete. signed may be nil.
-func (tx *transaction) keepLabelChange(signed *LabelChange, ids []string) {
+// hadRoom is false if it has also dropped a change that a machine still needs.
+func (tx *transaction) keepLabelChange(signed *LabelChange, ids []string) (hadRoom bool) {
 	if signed == nil {
-		return
+		return true
 	}
 	added := *signed
 	added.Machines = slices.Compact(slices.Sorted(slices.Values(ids)))
-	added.Size = maxLabelChangeBytes // Measure with the largest Size, because its own digits take room too.
+	added.Size = MaxLabelChangeBytes // Measure with the largest Size, because its own digits take room too.
 	added.Size = len(encodeJSON(added)) + len(",")
 	if !added.fits() {
-		return
+		return false
 	}
 
 	tx.appendLabelChange(&added)
@@ -102,11 +104,34 @@ func (tx *transaction) keepLabelChange(signed *LabelChange, ids []string) {
 	tooOld := map[*LabelChange][]string{}
 	for i, labelChange := range slices.Backward(tx.data.LabelChanges) {
 		size += labelChange.Size
-		if size > maxLabelChangeBytes || len(tx.data.LabelChanges)-i > maxLabelChanges {
+		if size > MaxLabelChangeBytes || len(tx.data.LabelChanges)-i > maxLabelChanges {
 			tooOld[labelChange] = labelChange.Machines
 		}
 	}
 	tx.takeOutOfChanges(tooOld)
+	return len(tooOld) == 0
+}
+
+// PlannedLabels describes a signed change that an operator is about to send.
+type PlannedLabels struct {
+	Machines []string `json:"machines"` // ids
+	Keys     []string `json:"keys"`     // see LabelChange.Writes
+	Size     int      `json:"size"`     // of LabelChange.Signed as JSON, in bytes
+}
+
+// HasRoomFor reports whether the voters could keep these changes, and every earlier one that a machine still needs.
+func (v *View) HasRoomFor(planned []PlannedLabels) bool {
+	const serial = 1 << 32 // has as many digits as a real one
+	tx := transaction{View: new(*v)}
+	filler := strings.Repeat("x", terms.MaxSignedLabels)
+	for _, p := range planned {
+		signed := filler[:min(max(p.Size, 0), len(filler))]
+		change := &LabelChange{Signed: signed, Serial: serial, Signer: filler[:maxDigest], Writes: p.Keys}
+		if !tx.keepLabelChange(change, p.Machines) {
+			return false
+		}
+	}
+	return true
 }
 
 // dropObsoleteChanges takes machines out of the changes that they no longer need, and drops those that nobody needs.

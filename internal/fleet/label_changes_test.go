@@ -57,7 +57,7 @@ func TestOnlyNeededLabelChangesAreKept(t *testing.T) {
 
 func TestOldestLabelChangesMakeRoom(t *testing.T) {
 	s := newFleet(t, RoleLearner)
-	large := &LabelChange{Signed: "old", Machines: []string{id(0)}, Writes: []string{"a"}, Size: maxLabelChangeBytes}
+	large := &LabelChange{Signed: "old", Machines: []string{id(0)}, Writes: []string{"a"}, Size: MaxLabelChangeBytes}
 	s.view.data.LabelChanges = []*LabelChange{large}
 	s.view.indexLabelChanges()
 

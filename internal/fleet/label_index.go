@@ -60,8 +60,11 @@ func (tx *transaction) appendLabelChange(added *LabelChange) {
 	if count := len(tx.data.LabelChanges); count > 0 {
 		added.number = tx.data.LabelChanges[count-1].number + 1
 	}
-	tx.data.LabelChanges = slices.Concat(tx.data.LabelChanges, []*LabelChange{added})
-	tx.ownsLabelChanges = true
+	if !tx.ownsLabelChanges {
+		tx.data.LabelChanges = slices.Clip(tx.data.LabelChanges) // Clip makes append copy the slice.
+		tx.ownsLabelChanges = true
+	}
+	tx.data.LabelChanges = append(tx.data.LabelChanges, added)
 
 	tx.labelNeeds.beginBatch()
 	defer tx.labelNeeds.endBatch()

@@ -78,6 +78,7 @@ func (m *Member) check() *refusal {
 		checkText("approving key", m.ApprovedBy, maxDigest),
 		checkText("list of lost removals", m.LostRemovals, MaxLostRemovals*maxDigest),
 		m.Origin.check(),
+		m.Row.check(),
 		checkLabels(m.Labels),
 		checkEndpoints(m.Endpoints),
 	)

@@ -60,6 +60,11 @@ type Member struct {
 	ForgottenCertificate bool
 	// Origin says whose values the machine has. It is reliable only on voters.
 	Origin ValuesOrigin
+	// Row is the machine's line of the inventory. It is held by voters.
+	Row Row
+	// Renamed is set if the machine has taken another name since the fleet's first inventory. No row then finds it by
+	// its name. It is reliable only on voters.
+	Renamed bool
 
 	Unknown UnknownFields
 }

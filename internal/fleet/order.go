@@ -63,6 +63,15 @@ func (o Order) check() *refusal {
 	return r
 }
 
+// TurnOf sorts machines into the order in which they get a change: stage by stage, and in each the voters last.
+func (o Order) TurnOf(m *Member) int {
+	turn := -2 * o.StagesAfter(m)
+	if m.Role != RoleLearner {
+		turn++
+	}
+	return turn
+}
+
 // NameOfStage returns the selector of a stage as people write it, or "all others" for the last stage.
 func (v *View) NameOfStage(o Order, stage int) string {
 	if stage == len(o) {

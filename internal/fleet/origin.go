@@ -23,6 +23,13 @@ type Answer struct {
 
 func (a Answer) helper() Helper { return Helper{Voter: a.Voter, Version: a.Version} }
 
+// RowsAsHelper takes the place of a helper in the Answer and the ValuesOrigin of values that are only a row.
+// Its Voter is no valid id.
+var RowsAsHelper = Helper{Voter: "(inventory)"}
+
+// IsRow reports whether the answer is only the machine's row, because the fleet had no helper.
+func (a Answer) IsRow() bool { return a.helper() == RowsAsHelper }
+
 func (a Answer) check() *refusal {
 	return cmp.Or(a.helper().check(), checkText("name", a.Name, MaxName))
 }
@@ -81,6 +88,8 @@ func (tx *transaction) noteOrigin(m *Member, before Answer) {
 	}
 
 	switch {
+	case answer.IsRow():
+		*origin = ValuesOrigin{Voter: answer.Voter}
 	case answer.Changed && answer.Voter != recorded.Voter:
 		origin.setHelper(answer.helper())
 		origin.StandIn = answer.Voter
@@ -107,9 +116,10 @@ func (v *View) HelperVoterFor(m *Member) string {
 	return v.Helper().Voter
 }
 
-// ValuesFrom names the voter whose helper has given m its last answer. It returns "" if that is unknown.
+// ValuesFrom names the voter whose helper has given m its last answer. It returns "" if that is unknown,
+// or if that answer is only m's row.
 func (v *View) ValuesFrom(m *Member) string {
-	if voter := cmp.Or(m.Provision.Answer.Voter, m.Origin.Voter); voter != "" {
+	if voter := cmp.Or(m.Provision.Answer.Voter, m.Origin.Voter); voter != "" && voter != RowsAsHelper.Voter {
 		return v.NameOf(voter)
 	}
 	return ""
@@ -120,8 +130,12 @@ func (v *View) ValuesFrom(m *Member) string {
 func (v *View) WhyOutdated(m *Member, now int64) string {
 	origin := &m.Origin
 	switch recorded := v.Helper(); {
+	case v.AnswersWithRows() && m.Provision.HasValues() && origin.helper() != RowsAsHelper:
+		return "its values are from a helper, but the fleet now has only an inventory"
 	case recorded.Voter == "" || origin.Voter == "" || m.Provision.Exempt:
 		return ""
+	case origin.helper() == RowsAsHelper:
+		return "its values are only its row, but the fleet now has a helper"
 	case origin.Expired || m.Provision.OtherCertificate.HasExpired(now):
 		return "a certificate among its files has expired"
 	case origin.Rescued:

@@ -57,6 +57,14 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		},
 		SetProvision{ID: id(n), Provision: Provision{ConfigDigest: "a", Answer: answer}},
 		MissApply{ID: id(n)},
+		SetRows{
+			Part: LastRows, First: variant < 4, AddNames: []string{"secret"}, DropNames: []string{"pc1"},
+			Rows: map[string]Row{id(n): NewRow("secret", labels(1, 1), map[string]string{"secret": "secret"})},
+		},
+		SetRows{
+			Part: MoreRows, AddNames: []string{"pc1"}, Rows: map[string]Row{id(n): {Name: text(100 * variant)}},
+			Labels: []Label{{Machines: both, Assign: labels(3*variant, 1), LabelChange: signedLabels}},
+		},
 		Audit{What: "secret"},
 		AuditMany{What: "secret", Machines: both},
 

@@ -82,5 +82,5 @@ func (tx *transaction) expireAnswer(m *Member) {
 }
 
 // HelperRevision returns the revision of the latest event after which the helper must be asked about m again.
-// Such an event is a change of m's labels, or a call of expireAnswer, as when a stopped change that m lacks continues.
-func (m *Member) HelperRevision() uint64 { return max(m.Relabeled, m.Deployment.AnswerExpired) }
+// Such an event is a change of m's labels or row, or a call of expireAnswer, as when a stopped change continues.
+func (m *Member) HelperRevision() uint64 { return max(m.InputChanged(), m.Deployment.AnswerExpired) }

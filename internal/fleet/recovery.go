@@ -194,6 +194,7 @@ func (c TakeOver) apply(tx *transaction) *refusal {
 		ID: c.NewKey.MachineID(), Key: c.NewKey, Role: RoleVoter, ApprovedAt: tx.cmd.At, ApprovedBy: tx.cmd.By,
 		Name: old.Name, Labels: old.Labels, Platform: old.Platform, Version: old.Version, Format: old.Format,
 	}
+	successor.Row = old.Row
 	successor.Deployment.Hold = old.Deployment.Hold // If the old voter was on hold, so is the successor.
 	if tx.members.get(successor.ID) != nil {
 		return tx.idTaken(successor.ID)

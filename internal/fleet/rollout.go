@@ -126,9 +126,9 @@ func (r *Push) LimitedSigner() string {
 }
 
 // SoakFor returns how long a canary or voter must stay healthy after an attempt with the push.
-// A rollback is urgent, so it has its own soak. A secret, label or upgrade that comes with it still soaks in full.
+// A rollback is urgent, so it has its own soak. A secret, label, row or upgrade that comes with it still soaks in full.
 func (r *Push) SoakFor(attempt *Deployment) time.Duration {
-	isNewInput := func(part Part) bool { return part.Kind != OfPush && part.Kind != OfApply }
+	isNewInput := func(part Part) bool { return part.Kind != OfPush && !part.OnlyRepeats() }
 
 	switch {
 	case r.Origin.Restores == 0 || !attempt.Carries(PushChange(r.Number)):

@@ -3,9 +3,9 @@
 // State.Apply is deterministic: the same commands give the same bytes on every machine.
 // Each command adds 1 to the state's revision, and publishes a new immutable View.
 //
-// Learners hold only the shared part: the members, revoked keys, settings, signer list, helper and epoch (the
-// number of recoveries). Learners must reach the same result as voters, so a change to the shared part must never
-// depend on anything else.
+// Learners hold only the shared part: the members, revoked keys, settings, signer list, helper, epoch (the
+// number of recoveries), and whether there is an inventory. Learners must reach the same result as voters, so a
+// change to the shared part must never depend on anything else.
 //
 // The package uses these words:
 //
