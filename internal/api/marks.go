@@ -31,7 +31,7 @@ func (op *operation) establishes() bool {
 	switch op.name {
 	case "approve", "start-auto-approve", "create-invite", "admit-learner", "promote":
 		return true
-	case "set", "pause", "label", "set-secret", "add-signers", "push":
+	case "set", "pause", "label", "set-rows", "set-secret", "add-signers", "push":
 		return true
 	}
 	return false

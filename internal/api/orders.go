@@ -87,7 +87,7 @@ type HelperRequest struct {
 	// Name and Relabeled already.
 	Revision  uint64 `json:"revision"`
 	Name      string `json:"name"`
-	Relabeled uint64 `json:"relabeled,omitempty"`
+	Relabeled uint64 `json:"relabeled,omitempty"` // see fleet.Member.InputChanged
 
 	Attempts  int             `json:"attempts,omitempty"` // these three are as in fleet.Provision
 	FirstSeen int64           `json:"first_seen,omitempty"`

@@ -82,8 +82,8 @@ func MayStart(v *fleet.View, m *fleet.Member) bool {
 	newest := v.Rollout().NewestFor(m)
 	pushedSince := newest == nil || newest.Revision > deployment.Attempt // nil: no push selects m any more
 
-	// These are the revisions at which m's labels, m's secrets and the helper's answer last changed.
-	changedSince := max(m.Relabeled, deployment.SecretsChanged, deployment.AnswerChanged) > deployment.Attempt
+	// These are the revisions at which m's labels or row, m's secrets and the helper's answer last changed.
+	changedSince := max(m.InputChanged(), deployment.SecretsChanged, deployment.AnswerChanged) > deployment.Attempt
 
 	// deployment.Upgrade is the version of pace-node that m should install now. If an operator has changed that since
 	// the grant, the attempt still carries the version that m was to install before.

@@ -57,7 +57,7 @@ func (p *Plan) gatherDoubts(wanted map[fleet.Change]bool) {
 		}
 		note := func(c fleet.Change) {
 			// An apply command brings nothing new, and is often the cure.
-			if c.Kind != fleet.OfApply && deployment.UnhealthySince > resumed[c] {
+			if !c.OnlyRepeats() && deployment.UnhealthySince > resumed[c] {
 				p.noteUnhealthy(m, c)
 			}
 		}

@@ -410,7 +410,7 @@ func (p *Plan) needsHelper(m *machine) bool {
 }
 
 // keepsLastAnswer reports whether m should get a new answer from the helper, but goes on without one because the helper
-// fails. That needs an answer for m's present labels, with which apply has succeeded.
+// fails. That needs an answer for m's present labels and row, with which apply has succeeded.
 // Otherwise an outage of a CA would block every hotfix that follows a stop, or an apply command.
 func (p *Plan) keepsLastAnswer(m *machine) bool {
 	deployment := &m.Deployment
@@ -420,8 +420,8 @@ func (p *Plan) keepsLastAnswer(m *machine) bool {
 	}
 
 	helperFails := !p.observed.HelperUsable || (m.delivery() == queue.StateBackingOff && queue.HasFailed(*provision))
-	fitsLabels := provision.ConfigDigest != "" && m.Relabeled <= provision.HelperRevision
-	return helperFails && fitsLabels && deployment.Push != 0 && !deployment.HasUntestedAnswer()
+	fitsInput := provision.ConfigDigest != "" && m.InputChanged() <= provision.HelperRevision
+	return helperFails && fitsInput && deployment.Push != 0 && !deployment.HasUntestedAnswer()
 }
 
 func isApplyCommand(part fleet.Part) bool { return part.Kind == fleet.OfApply }

@@ -129,11 +129,11 @@ func (p *Plan) canDoWithout(m *machine, c fleet.Change) bool {
 
 	case fleet.OfUpgrade:
 		// The helper has asked for another version of pace-node on m, and sends m no files until that upgrade.
-		// So m needs the helper's earlier files, and its labels must not have changed since it got those files.
+		// So m needs the helper's earlier files, and its labels and row must not have changed since then.
 		hasFiles := m.Provision.ConfigDigest != ""
-		sameLabels := m.Relabeled <= m.Provision.HelperRevision
+		sameInput := m.InputChanged() <= m.Provision.HelperRevision
 		usesHelper := p.observed.Helper
-		return (hasFiles && sameLabels) || !usesHelper
+		return (hasFiles && sameInput) || !usesHelper
 	}
 	return false // A machine never accepts an earlier label again, and deletes a removed secret at once.
 }

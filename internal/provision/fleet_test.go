@@ -59,6 +59,7 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 		o.HelperTimeout = 10 * time.Second
 		f.Service = New(Config{
 			Node: f, Agent: f, Options: o, Board: conditions.NewBoard(log), Metrics: metrics.New(nil, log), Logger: log,
+			Rollout:  noRollout{},
 			Announce: func() {}, Failpoint: func(string) {}, Helpers: NewHelpers(f, must(helper.New(o)), nil),
 		})
 		f.cfg.Metrics.SetSource(f.Measure)
@@ -223,3 +224,8 @@ func equal[T comparable](t *testing.T, got, want T) {
 		t.Fatalf("%s is %v, want %v", callsite.Argument(0, 2), got, want)
 	}
 }
+
+// noRollout is the rollout of a fleet without a bundle, of which a job needs nothing else.
+type noRollout struct{ Rollout }
+
+func (noRollout) JobsEnded() {}

@@ -68,6 +68,9 @@ func (s *Service) whereToSetHelper(view *fleet.View) string {
 // helperAdvice says where and how to set the helper, while none can answer.
 func (s *Service) helperAdvice() string {
 	view := s.node.View()
+	if view.RowsInDoubt() {
+		return rowsAdvice
+	}
 	if view.Helper().Vacancy == fleet.HelperLeftOver {
 		return "To use it, run: pacectl helper " + s.name(s.node.ID())
 	}
@@ -82,6 +85,8 @@ func (s *Service) whyNoAnswer(view *fleet.View) string {
 	switch recorded := view.Helper(); {
 	case s.helpers.Usable():
 		return ""
+	case view.RowsInDoubt():
+		return whyRowsInDoubt
 	case recorded.Voter != "":
 		return s.whyUnable(view, recorded.Voter) + ", and no other voter has a working helper"
 	case recorded.Vacancy == fleet.HelperLeftOver:
@@ -104,11 +109,19 @@ func (s *Service) checkPause(view *fleet.View) {
 	isOwnBroken := s.helpers.Own().Broken
 
 	why := s.whyNoAnswer(view)
+	if mustRenew && s.answersWithRows() {
+		board.RaiseOn(paused, "No certificate is renewed, because the fleet has no helper", s.name(s.node.ID()),
+			suggest.Command(suggest.SetHelper))
+		return
+	}
 	isMissed := mustRenew || (leadsOthers && isOwnBroken) ||
 		(l != nil && (recorded.IsExpected() || view.HasLostHelper()))
 	switch {
 	case leadsOthers && view.Bool(fleet.SettingRolloutPaused):
 		board.RaiseWith(paused, "The rollout is paused", "pacectl rollout resume")
+		return
+	case view.RowsInDoubt(): // The status has its own warning.
+		board.Clear(paused)
 		return
 	case why == "" || !isMissed || (recorded.Vacancy == fleet.HelperLeftOver && s.helpers.Own().Usable):
 		board.Clear(paused) // For a helper that is left over, the status has its own warning.

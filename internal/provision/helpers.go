@@ -211,11 +211,14 @@ func (h *Helpers) describe(id string) choice.Offer {
 	return out
 }
 
-// Expected reports whether machines should have values from a helper, even if no voter can answer now.
-func (h *Helpers) Expected() bool { return h.situation(h.node.View()).ExpectsHelper() }
+// source returns where the machines' answers come from.
+func (h *Helpers) source() choice.Source { return h.situation(h.node.View()).Source() }
 
-// Usable reports whether a helper can answer now, or may do so within choice.StandInAfter.
-func (h *Helpers) Usable() bool { return h.situation(h.node.View()).Source() == choice.FromHelper }
+// Expected reports whether machines should have values from a helper or the inventory, even if they can get none now.
+func (h *Helpers) Expected() bool { return h.source() != choice.Unused }
+
+// Usable reports whether machines can get answers now, or may do so within choice.StandInAfter.
+func (h *Helpers) Usable() bool { return h.source().CanAnswer() }
 
 func (h *Helpers) isOnline(id string) bool { return h.node.Connected(id) && !h.isSilent(id) }
 

@@ -32,7 +32,7 @@ func (s *Service) Reapply(ctx context.Context, from api.Sender, r api.ApplyReque
 		// The bundle runs anyway, because it may be what installs the helper.
 		done.Text += " It keeps its old values, because no helper can answer."
 		done.Incomplete = "no machine gets new values, because " + why
-	} else if why == "" {
+	} else if why == "" && !s.answersWithRows() {
 		done.HelperVoter = l.name(cmp.Or(view.HelperVoterFor(&member), s.node.ID()))
 	}
 	if view.Helper().Voter != "" {

@@ -106,7 +106,8 @@ func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	case len(copies) > 0:
 		return fleet.Helper{Voter: copies[0]}, true
 	}
-	isLost := view.HasLostHelper() || (recorded == fleet.Helper{} && l.hasForgottenValues(view))
+	isUnknown := recorded == fleet.Helper{} && !view.HasInventory() // Otherwise forgotten values are rows.
+	isLost := view.HasLostHelper() || (isUnknown && l.hasForgottenValues(view))
 	return fleet.Helper{Vacancy: fleet.HelperLost}, isLost
 }
 

@@ -50,7 +50,7 @@ func (l *leader) queueRenewals() (found bool) {
 // shouldRenew reports whether m's certificate is due, and no brake delays its renewal. The caller holds l.mu.
 func (l *leader) shouldRenew(view *fleet.View, m *fleet.Member) bool {
 	now := time.Now().Unix()
-	if !view.NextRenewal(m).IsDue(now) {
+	if !view.NextRenewal(m).IsDue(now) || l.answersWithRows() { // A row renews nothing.
 		return false
 	}
 
@@ -61,10 +61,11 @@ func (l *leader) shouldRenew(view *fleet.View, m *fleet.Member) bool {
 	return l.brakes.ShouldRenew(view, m, now)
 }
 
+// queueRenewal skips a running job, because the state lacks its result.
 func (l *leader) queueRenewal(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.running[id] == nil && !l.checkAndRecordPause() { // The state lacks a running job's result.
+	if l.running[id] == nil && !l.checkAndRecordPause() && !l.answersWithRows() {
 		l.add(queue.Request{ID: id, Source: queue.SourceRenewal})
 	}
 }

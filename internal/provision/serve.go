@@ -20,7 +20,7 @@ import (
 // catchUpTimeout is how long a voter waits for the leader's latest change of a machine.
 const catchUpTimeout = 5 * time.Second
 
-var errOtherMachine = api.Busy("it knows the machine with another name or other labels", "")
+var errOtherMachine = api.Busy("it knows the machine with another name, other labels or another row", "")
 
 // readOwn reads this node's helper again, and passes on any news. It fails unless that helper can be used.
 func (s *Service) readOwn(ctx context.Context) (version string, _ error) {
@@ -126,7 +126,7 @@ func (s *Service) awaitInput(ctx context.Context, r api.HelperRequest) ([]byte, 
 	for {
 		view := s.node.View()
 		m, isMember := view.Member(r.ID)
-		if isMember && m.Name == r.Name && m.Relabeled == r.Relabeled && !m.Awaited {
+		if isMember && m.Name == r.Name && m.InputChanged() == r.Relabeled && !m.Awaited {
 			return inputFor(view, &m, r), nil
 		}
 		// Once this voter has caught up, a difference means that the machine has changed since. Its job starts over.
@@ -146,6 +146,7 @@ func inputFor(view *fleet.View, m *fleet.Member, r api.HelperRequest) []byte {
 		Platform:  m.Platform,
 		Name:      m.Name,
 		Labels:    map[string]string{},
+		Row:       m.Row.DecodeValues(),
 	}
 	maps.Copy(machine.Labels, m.Labels)
 	if r.FirstSeen != 0 {

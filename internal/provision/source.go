@@ -56,7 +56,7 @@ func (j *activeJob) awaitVoter() error {
 	for {
 		j.helpers.noteAbsences()
 		switch chosen := j.choose(); {
-		case len(chosen.Voters) > 0:
+		case len(chosen.Voters) > 0 || chosen.Source == choice.FromRows:
 			return nil
 		case !chosen.MustWait() || !async.Sleep(j.ctx, 100*time.Millisecond):
 			return errNoVoter
@@ -66,7 +66,11 @@ func (j *activeJob) awaitVoter() error {
 
 // askHelper returns the answer for j's machine. If the helper fails for a late renewal, the other copies get a try.
 func (j *activeJob) askHelper() (sourcedAnswer, error) {
-	voters := j.choose().Voters
+	chosen := j.choose()
+	if chosen.Source == choice.FromRows {
+		return j.rowAnswer()
+	}
+	voters := chosen.Voters
 	if len(voters) == 0 {
 		return sourcedAnswer{}, errNoVoter
 	}
@@ -87,6 +91,7 @@ func (j *activeJob) askHelper() (sourcedAnswer, error) {
 		return answer, j.helperFailed(err)
 	}
 
+	j.addRow(answer)
 	if answer.from.Voter == j.node.View().Helper().Voter {
 		_ = j.term.updateRecord(answer.from.Version) // After a failure, watchHelper records the version.
 	}
@@ -195,7 +200,7 @@ func (s *Service) isAnswering(ctx context.Context, voter string) bool {
 func (j *activeJob) request() api.HelperRequest {
 	m := &j.member
 	return api.HelperRequest{
-		ID: m.ID, Revision: j.view.Revision(), Name: m.Name, Relabeled: m.Relabeled,
+		ID: m.ID, Revision: j.view.Revision(), Name: m.Name, Relabeled: m.InputChanged(),
 		Attempts: m.Provision.Attempts, FirstSeen: m.Provision.FirstSeen, LastError: m.Provision.LastError,
 		BootID: j.status.BootID, Inventory: j.inventory, CSR: j.csr,
 	}

@@ -82,6 +82,9 @@ func IsRetrying(record fleet.Provision) bool { return record.Attempts > 0 && !Wa
 // deferralGrace is how long the helper may leave a machine without an answer before the status warns.
 const deferralGrace = 5 * time.Minute
 
+// WhyAwaitsRow explains a machine for which fleet.View.AwaitsRow is true.
+const WhyAwaitsRow = "the inventory has a row with its name, but has not given it that row"
+
 // IsDeferredTooLong reports whether the helper keeps deferring a machine that has no answer for its present labels,
 // for an apply command, or for the renewal of a further certificate. Some helpers report every error as a deferral.
 // now is in Unix seconds.
@@ -89,7 +92,7 @@ func IsDeferredTooLong(m *fleet.Member, now int64) bool {
 	record := m.Provision
 	isWanted := record.Asked || record.OtherCertificate.IsOverdue(now)
 	isLate := isWanted && m.Deployment.Upgrade == "" // An upgrade may wait for the night.
-	lacksAnswer := record.ConfigDigest == "" || m.Relabeled > record.HelperRevision || isLate
+	lacksAnswer := record.ConfigDigest == "" || m.InputChanged() > record.HelperRevision || isLate
 	return lacksAnswer && StateOf(record) == StateDeferred && now-record.FirstSeen >= int64(deferralGrace.Seconds())
 }
 

@@ -22,6 +22,9 @@ func (s *Service) Reapply(ctx context.Context, m fleet.Member, request api.Apply
 		change.Number = s.node.View().Revision()
 		change.Name = fmt.Sprintf("%.*s", fleet.MaxApplyName, s.name(m.ID))
 	}
+	if change.BringsRows() { // A machine may have the name that marks an inventory command.
+		change.Name = ""
+	}
 	if change.Name != "" && !display.Pasteable(change.Name) {
 		return api.Refuse("the command's name is invalid", "Check that pacectl and the node have the same version.")
 	}

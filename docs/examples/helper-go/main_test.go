@@ -63,7 +63,7 @@ func input(t *testing.T, commonName string) string {
 		"ed25519_pubkey": map[string]string{"public_key": strings.Repeat("0f", 32), "directory": "", "signature": ""},
 		"pace": map[string]any{"attempt": 1, "first_seen": "", "last_error": "", "boot_id": "", "cluster_id": "",
 			"platform": "linux/amd64", "name": "birch",
-			"labels": map[string]string{"tls-name": "www.example"}}}
+			"labels": map[string]string{"tls-name": "www.example"}, "row": map[string]string{}}}
 	key := newKey(t)
 	der, err := x509.CreateCertificateRequest(rand.Reader,
 		&x509.CertificateRequest{Subject: pkix.Name{CommonName: commonName}, DNSNames: []string{"other.example"}},

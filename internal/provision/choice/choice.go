@@ -1,7 +1,7 @@
 // Package choice decides who answers for a machine. It is pure: a Situation holds all that the decision depends on.
 //
 // The fleet records one voter, whose helper answers. Another voter's copy stands in only if that voter cannot answer
-// for StandInAfter.
+// for StandInAfter. In a fleet without a helper, each machine's row of the inventory is its answer.
 package choice
 
 import (
@@ -50,18 +50,27 @@ type Source int
 
 // The sources.
 const (
-	Unused     Source = iota // the fleet has no helper, so machines need no answer
-	HelperDown               // machines need answers, but no helper can give one
-	FromHelper               // a helper can answer now, or may do so within StandInAfter
+	Unused      Source = iota // the fleet has no helper and no inventory, so machines need no answer
+	HelperDown                // machines need answers, but no helper can give one
+	FromHelper                // a helper can answer now, or may do so within StandInAfter
+	FromRows                  // the fleet has no helper, so each machine's row is its answer
+	RowsInDoubt               // no machine gets an answer until the inventory has run again; see fleet.View.RowsInDoubt
 )
+
+// CanAnswer reports whether machines get answers.
+func (s Source) CanAnswer() bool { return s == FromHelper || s == FromRows }
 
 // Source returns where the fleet's answers come from.
 func (s Situation) Source() Source {
 	switch {
+	case s.View.RowsInDoubt() && s.isVoter(s.Self):
+		return RowsInDoubt
 	case s.hasUsableHelper():
 		return FromHelper
-	case s.ExpectsHelper():
+	case s.ExpectsHelper(): // Rows never stand in for a helper, which may add to them.
 		return HelperDown
+	case s.View.AnswersWithRows() && s.isVoter(s.Self):
+		return FromRows
 	}
 	return Unused
 }
