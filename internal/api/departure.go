@@ -18,7 +18,15 @@ import (
 type Departure struct {
 	Removed   []MemberStatus
 	Relabeled []MemberStatus
-	Edit      fleet.LabelEdit // for Relabeled
+	Relabel   Relabel // for Relabeled
+}
+
+// Relabel returns the labels that a machine has after a command.
+type Relabel func(MemberStatus) map[string]string
+
+// RelabelBy returns the Relabel of a command that makes the same edit on all of its machines.
+func RelabelBy(edit fleet.LabelEdit) Relabel {
+	return func(m MemberStatus) map[string]string { return edit.AppliedTo(m.Labels) }
 }
 
 // LeavesEarlierStage reports whether d can empty a group at all. If not, the caller need not list all machines.
@@ -121,7 +129,7 @@ func (d Departure) appliedTo(members []MemberStatus) []*fleet.Member {
 		byID[m.ID] = m.Record()
 	}
 	for _, m := range d.Relabeled {
-		m.Labels = d.Edit.AppliedTo(m.Labels)
+		m.Labels = d.Relabel(m)
 		byID[m.ID] = m.Record()
 	}
 	for _, m := range d.Removed {

@@ -23,7 +23,11 @@ func tryHelper(s *session.Session, f *session.Fleet, m member, on string) error 
 		return err
 	}
 	return s.UI.Print(run, func(t *ui.Text) {
-		t.Line("The helper on %s answered in %d ms. Its answer was not stored.", run.Leader, run.TookMS)
+		if run.Leader == "" {
+			t.Line("The fleet has no helper, so the answer is the machine's row. It was not stored.")
+		} else {
+			t.Line("The helper on %s answered in %d ms. Its answer was not stored.", run.Leader, run.TookMS)
+		}
 		if on == "" && f.Helper != nil && len(f.Helper.Copies) > 1 {
 			t.Line("To test another voter's copy, add --on=VOTER.")
 		}

@@ -48,6 +48,7 @@ var logSentences = map[string]string{
 	fleet.ActionLead:                "{name} was elected leader",
 	fleet.ActionMove:                "{name} moved to {detail}",
 	fleet.ActionSet:                 "{detail} was set",
+	fleet.ActionRows:                "The inventory was changed for {name}{signed}: {detail}",
 	fleet.ActionLabel:               "The labels of {name} were changed{signed}: {detail}",
 	fleet.ActionSetSecret:           "A secret was set: {detail}{signed}",
 	fleet.ActionRemoveSecret:        "The secret {detail} was removed",

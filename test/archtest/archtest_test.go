@@ -41,7 +41,7 @@ var layers = []string{
 	"signers", "rollout/bundles", "rollout/upload", "rollout/agent", "rollout", "rollout/labels",
 	"runs", "jumphost",
 	"node/web", "node/health", "node/backend", "node",
-	"cli/hostplan",
+	"cli/hostplan", "cli/inventory",
 	"cli/sshkey", "cli/ui", "cli/local", "cli/workstation", "cli/direct", "cli/viassh", "cli/sshconfig",
 	"cli/rootshell", "cli/session", "cli/signing", "cli/await", "cli/limited", "cli/review", "cli/confirmation",
 	"cli/export", "cli/runclient", "cli/doctor", "cli/setup", "cli/markdown", "cli/pager", "cli/values", "cli",

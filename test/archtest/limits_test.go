@@ -71,7 +71,7 @@ var publishedLimits = map[string]string{
 	"Records of":               "fleet.maxFormers",
 	"Skipped":                  "fleet.maxSkips",
 	"Records that":             "fleet.maxWorked",
-	"Signed label":             "fleet.maxLabelChangeBytes",
+	"Signed label":             "fleet.MaxLabelChangeBytes",
 	"Entries of `pacectl log`": "fleet.maxAudit",
 	"Labels of one":            "fleet.maxLabels maxLabelBytes",
 }

@@ -214,12 +214,12 @@ func withOpenInvites(s *session.Session, now situation) (situation, error) {
 
 // LabelQuestions returns the sentences that the operator must confirm before an edit of the members' labels.
 // With yes, it prints them as notes instead.
-func LabelQuestions(s *session.Session, members []session.Member, edit fleet.LabelEdit, yes bool) ([]string, error) {
+func LabelQuestions(s *session.Session, members []session.Member, relabel api.Relabel, yes bool) ([]string, error) {
 	before, err := loadSituation(s)
 	if err != nil {
 		return nil, err
 	}
-	after := before.withEdited(members, func(m *session.Member) { m.Labels = edit.AppliedTo(m.Labels) })
+	after := before.withEdited(members, func(m *session.Member) { m.Labels = relabel(*m) })
 	return gainQuestions(s.UI, before, after, yes), nil
 }
 

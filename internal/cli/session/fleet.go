@@ -47,8 +47,11 @@ func UniqueName(m Member) bool {
 	return readsAsName && !m.SharedName
 }
 
-// Name returns a machine's name for display. If the name is ambiguous, the start of the id follows it.
-func (f *Fleet) Name(m Member) string {
+// Name is the same as NameOf.
+func (f *Fleet) Name(m Member) string { return NameOf(m) }
+
+// NameOf returns a machine's name for display. If the name is ambiguous, the start of the id follows it.
+func NameOf(m Member) string {
 	if UniqueName(m) {
 		return m.Name
 	}

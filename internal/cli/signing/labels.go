@@ -35,24 +35,34 @@ type LabelSigner struct {
 // The requests are signed, unless the fleet has no signing key and the operator has named none.
 func (l *LabelSigner) Requests(
 	s *session.Session, f *session.Fleet, change signed.LabelChange, members []session.Member,
+) ([]api.LabelRequest, error) {
+	return l.Sign(s, f, inBatches(change, f.InTurn(members))) // Each batch begins to roll out when it arrives.
+}
+
+// Sign is Requests for changes that have their machines, and are small enough to sign. It returns a request for each.
+// No machine may be in two of the changes, because they share a serial.
+func (l *LabelSigner) Sign(
+	s *session.Session, f *session.Fleet, changes []signed.LabelChange,
 ) (requests []api.LabelRequest, err error) {
-	ids := slicesx.Map(members, func(m session.Member) string { return m.ID })
+	var ids []string
+	for _, change := range changes {
+		ids = append(ids, change.Machines...)
+	}
 	requirements, err := session.Call(s, api.GetLabelSigning, api.LabelQuery{Machines: ids})
 	if err != nil {
 		return nil, err
 	}
 
-	members = f.InTurn(members) // Each batch begins to roll out when it arrives.
 	if !requirements.Required && l.KeyFile == "" {
 		s.UI.Note("this fleet has no signing key, so the labels are not signed. A helper sees them. " +
 			"Before a first push, run: " + suggest.SignLabels)
-		for _, batch := range inBatches(change, members) {
-			requests = append(requests, api.LabelRequest{Unsigned: batch.LabelEdit})
+		for _, change := range changes {
+			requests = append(requests, api.LabelRequest{Unsigned: change.LabelEdit})
 		}
 		return requests, nil
 	}
 
-	// The change gets a timestamp as its serial, so this computer's clock must agree with the leader's.
+	// A change gets a timestamp as its serial, so this computer's clock must agree with the leader's.
 	if err := CheckClocks(s, f); err != nil {
 		return nil, err
 	}
@@ -62,14 +72,15 @@ func (l *LabelSigner) Requests(
 	if l.loadErr != nil {
 		return nil, l.loadErr
 	}
-	change.Fleet = f.FleetID
 	// The serial must exceed the serial of these machines' last change of labels.
-	if change.Serial, err = SerialAfter(s, f, requirements.Serial); err != nil {
+	serial, err := SerialAfter(s, f, requirements.Serial)
+	if err != nil {
 		return nil, err
 	}
 
-	for _, batch := range inBatches(change, members) {
-		document, err := batch.Sign(l.Key)
+	for _, change := range changes {
+		change.Fleet, change.Serial = f.FleetID, serial
+		document, err := change.Sign(l.Key)
 		if err != nil {
 			return nil, err
 		}
