@@ -164,7 +164,8 @@ func (f *testFleet) join(id string) {
 	f.mu.Lock()
 	f.machines[id] = &machine{request: newCSR(id, x509.CertificateRequest{})}
 	f.mu.Unlock()
-	f.apply(fleet.Command{Payload: fleet.Approve{Member: fleet.NewMember{ID: id, Key: keyOf(id), Format: fleet.Format}}, At: 1})
+	member := fleet.NewMember{ID: id, Key: keyOf(id), Format: fleet.Format}
+	f.apply(fleet.Command{Payload: fleet.Approve{Member: member}, At: 1})
 	f.apply(fleet.Command{Payload: fleet.Announce{ID: id, Format: fleet.Format}})
 }
 
