@@ -65,8 +65,8 @@ func StateOf(record fleet.Provision) State {
 	return StateNone
 }
 
-// WasOffline reports whether a machine did not answer at all in its latest job. That is no failure: it may be a laptop,
-// and it gets its job when it returns.
+// WasOffline reports whether a machine did not answer a probe in its latest job. That is no failure: it may be a
+// laptop, and it gets its job when it returns.
 func WasOffline(record fleet.Provision) bool {
 	return record.ErrorKind == kindUnreachable && record.Stage == StageProbe
 }

@@ -4,6 +4,7 @@ package provisioning
 import (
 	"fmt"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -174,4 +175,36 @@ func TestClonesAreReportedAndNotProvisioned(t *testing.T) {
 		clone.Stop()
 		s.Within(10*time.Minute, a.Clears(cloned), b.Clears(cloned), a.Counts(provisioned, 3))
 	})
+}
+
+func TestMachineThatGoesDuringItsJobIsOffline(t *testing.T) {
+	for name, leave := range map[string]func(*sim.Machine){"stop": (*sim.Machine).Stop, "crash": (*sim.Machine).Crash} {
+		for _, stage := range []string{queue.StageInventory, queue.StageCSR, queue.StageHelper} {
+			t.Run(name+" at "+stage, func(t *testing.T) {
+				sim.Run(t, func(s *sim.Sim) {
+					var armed atomic.Bool
+					reached, gone := make(chan struct{}), make(chan struct{})
+					leader := s.Founder(sim.Provisioner, s.At("provision."+stage+".before", func() {
+						if armed.Swap(false) {
+							close(reached)
+							<-gone
+						}
+					}))
+					learner := leader.AddLearner()
+					s.Soon(leader.ProvisionedBy(leader), learner.ProvisionedBy(leader), leader.IsOK)
+
+					armed.Store(true)
+					s.Must(leader.Do(api.Reapply.With(api.ApplyRequest{ID: learner.ID()})))
+					<-reached
+					leave(learner)
+					close(gone)
+					s.During(time.Minute, leader.IsOK)
+					s.Equal(leader.QueueEntry(learner).Why, "it is offline")
+
+					learner.Start()
+					s.Soon(inState(leader, learner, queue.StateConfirmed))
+				})
+			})
+		}
+	}
 }
