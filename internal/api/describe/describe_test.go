@@ -77,8 +77,11 @@ func TestLabelsThatDifferHaveOneAdviceAndNoButtonThatCannotEndThem(t *testing.T)
 }
 
 func TestAllIsUpToDateOnlyWithALeader(t *testing.T) {
-	if got := Caveat(&api.FleetStatus{Leader: &api.Machine{}}); got != "" {
+	if got := Caveat(&api.FleetStatus{Leader: &api.Machine{}, LeaderClockMS: 1}); got != "" {
 		t.Errorf("a healthy fleet has the caveat %q", got)
+	}
+	if Caveat(&api.FleetStatus{Leader: &api.Machine{}}) == "" {
+		t.Error("a machine without the leader's answer has no caveat")
 	}
 	if Caveat(&api.FleetStatus{}) == "" {
 		t.Error("a machine without a leader has no caveat")

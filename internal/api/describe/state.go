@@ -109,6 +109,8 @@ func Caveat(status *api.FleetStatus) string {
 	switch {
 	case status.Leaderless():
 		return "as far as this machine knows without a leader"
+	case !status.HasLeadersAnswer():
+		return "as far as this machine knows without the leader's answer"
 	case conditions.LabelsDiffer.In(status.Conditions):
 		return "but labels differ"
 	case conditions.FilesDrifted.In(status.Conditions):

@@ -23,6 +23,7 @@ type Fleet struct {
 	Session *Session
 
 	LeaderAhead time.Duration // the leader's clock minus this computer's; 0 if the leader has not answered
+	MayBeStale  bool          // the node has no leader, or has answered without it
 }
 
 // Fleet fetches the fleet's status from the node.
@@ -32,7 +33,7 @@ func (s *Session) Fleet() (*Fleet, error) {
 		return nil, err
 	}
 
-	f := &Fleet{FleetStatus: status, Session: s}
+	f := &Fleet{FleetStatus: status, Session: s, MayBeStale: status.Leaderless() || !status.HasLeadersAnswer()}
 	if status.LeaderClockMS != 0 {
 		f.LeaderAhead = time.UnixMilli(status.LeaderClockMS).Sub(s.Now())
 	}

@@ -79,6 +79,7 @@ func (s *Session) FindOrSelf(args []string, facts ...string) (*Fleet, Member, er
 	}
 
 	f := &Fleet{FleetStatus: &api.FleetStatus{FleetID: list.FleetID, Leader: list.Leader, View: list.View}, Session: s}
+	f.MayBeStale = f.Leaderless() || list.Source != list.Leader.ID
 	if len(args) == 0 && len(list.Members) == 1 {
 		f.Self = list.Members[0]
 		return f, f.Self, nil

@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api"
 	"pace-node/internal/provision/helper"
+	"pace-node/test/sim"
 )
 
 // While the recorded voter is off, another voter with a helper stands in.
@@ -355,5 +357,27 @@ func TestStandInCannotAskForAnotherVersionUntilItIsChosen(t *testing.T) {
 
 		s.ctl("helper", spare.Name)
 		s.until(2*time.Minute, func() bool { return upgrade() == "0.0.9" })
+	})
+}
+
+func TestNoMachineSaysOKWithoutTheLeadersAnswer(t *testing.T) {
+	runWithCopies(t, 3, 1, func(s *copiesSite) {
+		alder, birch, cedar, web := s.hosts[0], s.hosts[1], s.hosts[2], s.hosts[3]
+		s.giveCopies(0, alder, birch)
+		s.wantVerdict(cedar, api.OK, "")
+		relayed, err := cedar.API().GetOverview(s.Context(), api.Sender{Key: web.Key()}, api.None{})
+		s.Must(err)
+		s.Equal(relayed.Verdict.Level, api.OK) // Another machine, as with --scheduler, gets the same verdict.
+
+		s.setToken("other", birch)
+		s.lose(alder)
+		s.ctl("apply", web.Name)
+		s.bringBack(alder)
+		s.makeLeader(alder)
+		s.wantWarning("helper-not-chosen")
+
+		s.Cut(sim.Around(alder.Machine))
+		s.typeOn(cedar, 1, "status", "--check") // An election is not critical.
+		s.During(noticeTime, sim.Not(birch.IsOK), sim.Not(cedar.IsOK), sim.Not(web.IsOK))
 	})
 }
