@@ -16,6 +16,9 @@ type HelperStatus struct {
 	StandIns []Machine `json:"stand_ins,omitempty"`
 	// Doubt says why somebody must choose a voter with "pacectl helper VOTER".
 	Doubt string `json:"doubt,omitempty"`
+	// Unread says why Voter's helper could not be read just now, so that an edit would go unnoticed.
+	// Only GetHelper reads it.
+	Unread string `json:"unread,omitempty"`
 }
 
 // HasCopy reports whether this online voter has a working helper. h may be nil.

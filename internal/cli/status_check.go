@@ -40,6 +40,7 @@ func isMonitoringCheck(cmd *cobra.Command) bool {
 // checkStatus prints the line of status --check. words are the command's arguments: names of machines, or filters such
 // as env=prod. If a machine that they select is not online, the state is CRITICAL.
 func checkStatus(s *session.Session, words []string) error {
+	s.ReadHelperFor(selector.Split(words...)) // The verdict warns of a helper that cannot be read.
 	f, err := s.Fleet()
 	if err != nil {
 		return err

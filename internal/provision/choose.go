@@ -21,10 +21,18 @@ import (
 
 // GetHelper implements api.QueueHandlers.
 func (s *Service) GetHelper(ctx context.Context, _ api.Sender, _ api.None) (api.HelperStatus, error) {
-	if s.awaitTerm(ctx) == nil {
+	l := s.awaitTerm(ctx)
+	if l == nil {
 		return api.HelperStatus{}, s.node.NotLeader()
 	}
-	return s.describeHelper(s.node.View()), nil
+	unread, err := l.recordEdits(ctx)
+	if err != nil {
+		return api.HelperStatus{}, err
+	}
+
+	status := s.describeHelper(s.node.View())
+	status.Unread = unread
+	return status, nil
 }
 
 // DescribeHelper returns whose helper answers, or nil if the fleet uses none.

@@ -5,12 +5,14 @@ package provision
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/queue"
+	"pace-node/internal/util/async"
 )
 
 // watchPeriod is how often the leader looks whether the helper's voter has gone or returned.
@@ -79,6 +81,33 @@ func (l *leader) updateRecord(seen string) error {
 	}
 	self, _ := l.node.View().Member(l.node.ID())
 	return l.node.Propose(l.termCtx, fleet.NewCommand(change, self.Key.String(), time.Now().Unix()))
+}
+
+// recordEdits reads the fleet's helper now, and records its version. unread says why the helper cannot be read.
+// It waits for a voter that may be restarting, because a new command line for the helper needs a restart.
+func (l *leader) recordEdits(ctx context.Context) (unread string, _ error) {
+	voter := l.node.View().Helper().Voter
+	if voter == "" {
+		return "", nil
+	}
+	l.helpers.noteAbsences()
+	for !l.helpers.isOnline(voter) && l.helpers.situation(l.node.View()).IsAwaited(voter) {
+		if !async.Sleep(ctx, 100*time.Millisecond) {
+			return "", ctx.Err()
+		}
+	}
+	if view := l.node.View(); !isVoter(view, voter) || !l.helpers.isOnline(voter) {
+		return l.whyUnable(view, voter), nil
+	}
+
+	current, err := l.readHelper(ctx, voter)
+	if refusal, ok := errors.AsType[*wire.Error](err); ok {
+		return "on " + l.name(voter) + ", " + wire.Printable(refusal.Text), nil
+	} else if err != nil {
+		return l.name(voter) + " does not answer", nil
+	}
+	l.helpers.noteRepair(voter, current.Helper.Version)
+	return "", l.updateRecord(current.Helper.Version)
 }
 
 // wantedRecord returns what the fleet should record, without a version, and whether the record may need a change.

@@ -14,6 +14,8 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/selector"
 	"pace-node/internal/format/wire"
+	"pace-node/internal/formation"
+	"pace-node/internal/planner"
 	"pace-node/internal/util/slicesx"
 )
 
@@ -73,6 +75,9 @@ func (s *Session) Matching(words []string, list lister, ifNone IfNone) ([]Member
 	if err != nil {
 		return nil, err
 	}
+	if unread := s.ReadHelperFor(words); unread != "" {
+		s.UI.Note("more machines may be outdated. The helper cannot be read, because %s", unread)
+	}
 	members, err := s.named(words, list)
 	if err != nil {
 		return nil, err
@@ -95,6 +100,33 @@ func (s *Session) Matching(words []string, list lister, ifNone IfNone) ([]Member
 		seen[m.ID] = true
 		return isFirst
 	}), nil
+}
+
+// DependsOnHelper reports whether an edit of the helper changes which machines a selector's word selects.
+func DependsOnHelper(word string) bool {
+	states := []string{planner.Outdated.String(), planner.UpToDate.String(), planner.Skipped.String()}
+	return selector.KindOf(word) == selector.State && selector.Matches([]string{word}, selector.Machine{States: states})
+}
+
+// ReadHelperFor has the leader read the helper now if the words depend on it, because a script may just have edited it.
+// It returns why the helper cannot be read, or "". A learner, a limited login and a node without a leader cannot ask,
+// and see an edit a few seconds later.
+func (s *Session) ReadHelperFor(words []string) (unread string) {
+	if !slices.ContainsFunc(words, DependsOnHelper) {
+		return ""
+	}
+	if node, err := Fetch(s, api.GetNode); err != nil || node.Leader == nil || node.Mode == formation.Learner {
+		return ""
+	}
+
+	switch helper, err := Fetch(s, api.GetHelper); {
+	case err == nil:
+		return helper.Unread
+	case api.HasCode(err, wire.CodeRefusedByRule):
+		return ""
+	default:
+		return api.ReasonOf(err)
+	}
 }
 
 func noMatch(words []string) error {

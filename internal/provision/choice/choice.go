@@ -108,7 +108,7 @@ func (s Situation) hasUsableHelper() bool {
 	}
 	offer := s.Offers[recorded.Voter]
 	hasRefused := offer.Online && (offer.Helper == None || offer.Helper == Broken)
-	return len(s.Copies()) > 0 || (s.isAwaited(recorded.Voter) && !hasRefused)
+	return len(s.Copies()) > 0 || (s.IsAwaited(recorded.Voter) && !hasRefused)
 }
 
 func (s Situation) votersFor(m *fleet.Member) (voters []string) {
@@ -123,7 +123,7 @@ func (s Situation) votersFor(m *fleet.Member) (voters []string) {
 		switch {
 		case s.CanAnswer(id) && !slices.Contains(voters, id):
 			voters = append(voters, id)
-		case s.isAwaited(id) && !isUrgent && len(voters) == 0:
+		case s.IsAwaited(id) && !isUrgent && len(voters) == 0:
 			return nil
 		}
 	}
@@ -150,8 +150,8 @@ func (s Situation) CanAnswer(id string) bool {
 	return offer.Helper == Works && offer.Online && s.isVoter(id)
 }
 
-// isAwaited reports whether a voter's helper cannot answer, and it is too early for a stand-in.
-func (s Situation) isAwaited(id string) bool {
+// IsAwaited reports whether a voter's helper cannot answer, and it is too early for a stand-in.
+func (s Situation) IsAwaited(id string) bool {
 	since := s.Offers[id].UnableSince
 	return !s.CanAnswer(id) && s.isVoter(id) && (since.IsZero() || s.Now.Sub(since) < StandInAfter)
 }

@@ -257,3 +257,26 @@ func TestMachineIsOutdatedIfNoHelperCouldAnswerItsApply(t *testing.T) {
 		s.wantQuiet()
 	})
 }
+
+func TestSelectorSeesAnEditAtOnce(t *testing.T) {
+	onEitherVoter(t, 1, func(s *copiesSite, voter *host) {
+		cedar, web := s.hosts[2], s.hosts[3]
+		s.wantNoHelperRun(func() { s.ctl("apply", "outdated") })
+		s.ctl("apply", "failed", "unhealthy", "--json")
+		s.wantExit(s.pacectl("apply", "outdated", "role=typo"), 4)
+
+		s.editScript("port 81", voter)
+		s.Contains(s.typeOn(cedar, 0, "machines", "outdated"), web.Name)
+		s.ctl("apply", cedar.Name)
+
+		s.editScript("port 82", voter) // Only cedar was not outdated before.
+		s.typeOn(cedar, 0, "apply", "outdated")
+		for _, h := range s.hosts {
+			s.Equal(storedSetting(h, "port"), "82")
+		}
+
+		s.Must(os.Remove(s.copies[voter].script))
+		s.wantExit(s.pacectl("apply", "outdated"), 1)
+		s.ctl("apply", "unhealthy")
+	})
+}
