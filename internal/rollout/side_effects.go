@@ -95,15 +95,18 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 }
 
 // helperEffects returns what an operator may not expect of m's values and certificate after a command.
-// Only an apply command and a label ask the helper for a new answer.
 func (s *Service) helperEffects(m *fleet.Member, question planner.Question) (kinds []api.SideEffectKind) {
-	asksHelper := question.Apply != 0 || len(question.Labels) > 0
-	if !asksHelper {
+	if !question.AsksHelper() {
 		return nil
 	}
 
 	if m.Provision.CertificateRemoved {
 		kinds = append(kinds, api.CertificateRemoved)
+	}
+	// A canary may fail before the helper has answered for the others. That does not stop their answers.
+	isQueued := m.Provision.Attempts == 0 && (m.Provision.Asked || m.HelperRevision() > m.Provision.HelperRevision)
+	if m.Deployment.HasUntestedAnswer() || (isQueued && m.Deployment.Push != 0 && s.node.HasHelper()) {
+		kinds = append(kinds, api.ValuesStored)
 	}
 	if m.Provision.HasValues() && !s.node.UsesHelper() {
 		kinds = append(kinds, api.ValuesKept)

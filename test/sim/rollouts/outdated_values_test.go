@@ -1,8 +1,10 @@
 package rollouts
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -279,4 +281,31 @@ func TestSelectorSeesAnEditAtOnce(t *testing.T) {
 		s.wantExit(s.pacectl("apply", "outdated"), 1)
 		s.ctl("apply", "unhealthy")
 	})
+}
+
+func TestStoppedCommandNamesTheMachinesWithNewValues(t *testing.T) {
+	for _, command := range [][]string{{"apply", "--all"}, {"label", "--all", "rack=7", "--yes"}} {
+		runWithCopies(t, 1, 2, func(s *copiesSite) {
+			s.giveCopy(s.hosts[0], s.newCopy(0), oneWorker)
+			s.wantToken("old", s.hosts...)
+			s.rollOut(change{name: "shop", apply: func(h *host) error {
+				if storedSetting(h, "token") == "bad" {
+					return errors.New("exit status 1")
+				}
+				return nil
+			}})
+
+			if command[0] == "label" { // The canary then fails before the other machines have their answers.
+				command = append(command, "--key="+s.key.File)
+				s.alter(func(c *helperCopy) { c.takes = 8 * time.Second }, s.hosts[0])
+			}
+			s.setToken("bad", s.hosts[0])
+			output := s.wantExit(s.pacectl(command...), 1)
+			s.wantToken("bad", s.hosts...)
+			s.Equal(strings.Contains(output, "not touched"), false)
+			_, stored, _ := strings.Cut(output, "are stored")
+			stored, _, _ = strings.Cut(stored, "\n")
+			s.Contains(stored, s.hosts[0].Name, s.hosts[1].Name, s.hosts[2].Name)
+		})
+	}
 }
