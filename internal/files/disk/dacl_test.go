@@ -64,3 +64,30 @@ func TestWhatIsAProfile(t *testing.T) {
 		})
 	}
 }
+
+func TestWhichListsLetOthersChangeAFolder(t *testing.T) {
+	const (
+		admins, users, self, service = "S-1-5-32-544", "S-1-5-32-545", "S-1-5-21-1-1001", "S-1-5-80-1"
+		modify, addFolder, inherited = 0x1301bf, 0x4, toFiles | toFolders | 0x8
+	)
+	for name, c := range map[string]struct {
+		owner          string
+		entry          ace
+		replaces, adds bool
+	}{
+		"users read":          {admins, ace{rights: fileRead | fileExecute, sid: users}, false, false},
+		"own folder":          {self, ace{rights: genericAll, sid: self}, false, false},
+		"a denial":            {admins, ace{kind: deny, rights: genericAll, sid: users}, false, false},
+		"only for subfolders": {admins, ace{flags: inherited, rights: modify, sid: users}, false, false},
+		"as ProgramData":      {admins, ace{rights: addFolder, sid: users}, false, true},
+		"users modify":        {admins, ace{rights: modify, sid: users}, true, true},
+		"a service modifies":  {admins, ace{rights: modify, sid: service}, true, true},
+		"a service owns it":   {service, ace{rights: genericAll, sid: admins}, true, true},
+	} {
+		list := dacl{c.entry}
+		replaces, adds := list.letsOthersChange(c.owner, self, false), list.letsOthersChange(c.owner, self, true)
+		if replaces != c.replaces || adds != c.adds {
+			t.Errorf("%s: others may replace: %v, or at least add: %v", name, replaces, adds)
+		}
+	}
+}
