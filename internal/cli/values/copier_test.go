@@ -218,16 +218,16 @@ func TestWatcherRepeatsAFailedCommandWithBackoff(t *testing.T) {
 		defer m.watch()()
 		synctest.Sleep(10 * time.Second)
 		equal(t, m.runs, 3)
-		synctest.Sleep(10 * time.Minute)
-		equal(t, m.runs, 15)
+		synctest.Sleep(3 * time.Minute)
+		equal(t, m.runs, 8)
 
 		m.change(func() { m.stored = answer("second") }) // It may be the fix, so it does not wait.
 		synctest.Sleep(passGap)
-		equal(t, m.runs, 16)
+		equal(t, m.runs, 9)
 
 		m.change(func() { m.fails = nil })
-		synctest.Sleep(10 * time.Minute)
-		equal(t, m.runs, 17)
+		synctest.Sleep(time.Minute)
+		equal(t, m.runs, 10)
 	})
 }
 

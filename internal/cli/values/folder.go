@@ -63,7 +63,7 @@ func Open(folder, group string, failpoint func(string)) (*Folder, error) {
 			failpoint("values." + name)
 		}
 	}
-	return f, f.checkFolder(".", false)
+	return f, f.explain(".", f.tree.CheckOwnFolder(f.path, false))
 }
 
 // Close lets another process use the folder.
@@ -77,21 +77,14 @@ func (f *Folder) Close() {
 // locate returns the absolute path for a name in the folder.
 func (f *Folder) locate(name string) string { return filepath.Join(f.path, filepath.FromSlash(name)) }
 
-// checkFolder refuses the folder, or one of its subfolders, if it is unsafe. With create, it makes a missing one.
-func (f *Folder) checkFolder(name string, create bool) error {
-	err := f.tree.CheckOwnFolder(f.locate(name), create)
-	if _, isUnsafe := errors.AsType[disk.BlockedError](err); isUnsafe {
-		return ui.Refusal(api.CodeRefusedByRule,
-			"Name a new folder with --to. Only administrators and you may be able to change the folders above it.",
-			"cannot copy the values to %s: %v", f.locate(name), err)
-	}
-	return f.explain(name, err)
-}
-
-func (f *Folder) checkFoldersOf(names []string) error {
+// checkSubfolders refuses an unsafe folder on the way to one of the names. claim has checked the folder itself.
+func (f *Folder) checkSubfolders(names []string) error {
 	for _, folder := range foldersOf(names) {
-		if err := f.checkFolder(folder, false); err != nil {
-			return err
+		if folder == "." {
+			continue
+		}
+		if err := f.tree.CheckOwnSubfolder(f.locate(folder)); err != nil {
+			return f.explain(folder, err)
 		}
 	}
 	return nil
@@ -102,18 +95,20 @@ func (f *Folder) explain(name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	fix := "Check that folder and its disk, and try again."
-	if errors.Is(err, fs.ErrPermission) {
-		fix = "Run it as an administrator, or name a folder and a group of your own."
+	if _, isUnsafe := errors.AsType[disk.BlockedError](err); isUnsafe {
+		return ui.Refusal(api.CodeRefusedByRule,
+			"Name a new folder with --to. No other account may be able to change the folders above it.",
+			"cannot copy the values to %s: %v", f.locate(name), err)
 	}
-	return host.WithFix(err, fmt.Sprintf("cannot update %s: %v", f.locate(name), disk.Plain(err)), fix)
+	return host.WithFix(err, fmt.Sprintf("cannot update %s: %v", f.locate(name), disk.Plain(err)),
+		"Check the disk. Unless you are an administrator, name a folder and a group of your own.")
 }
 
 // claim creates the folder if it is missing, and locks it until Close.
 // The lock outlasts a pass, because two watchers with different flags would undo each other's work for ever.
 func (f *Folder) claim(ctx context.Context) error {
-	if err := f.checkFolder(".", true); err != nil {
-		return err
+	if err := f.tree.CheckOwnFolder(f.path, true); err != nil {
+		return f.explain(".", err)
 	}
 	if f.holdsLock() {
 		return nil

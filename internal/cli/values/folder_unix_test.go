@@ -136,8 +136,10 @@ func TestCommandStopsAtItsFirstFailure(t *testing.T) {
 
 // After a crash at any step, each file is whole. The next process finishes the work, whichever answer it gets.
 func TestCrashAtEachStep(t *testing.T) {
-	first, second := answer("first", "files/old", "files/d"), answer("second", "files/new", "files/d/f")
-	for _, next := range []files{first, second, {settings: "{}"}} {
+	first, other := answer("first", "files/old", "files/d"), answer("other", "files/new", "files/d/f")
+	fewer := files{settings: first[settings]}
+	for _, answers := range [][2]files{{other, first}, {other, other}, {other, fewer}, {fewer, fewer}} {
+		second, next := answers[0], answers[1]
 		for step, crashed := 1, true; crashed; step++ {
 			m := setup(t)
 			m.stored = first

@@ -36,9 +36,10 @@ func answer(value string, further ...string) files {
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 	}
 	template := &x509.Certificate{}
+	signed := must(x509.CreateCertificate(rand.Reader, template, template, public, private))
 	all := files{
 		settings:    fmt.Sprintf(`{"value":%q}`, value),
-		certificate: encode("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
+		certificate: encode("CERTIFICATE", signed),
 		key:         encode("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(private))),
 	}
 	for _, name := range further {

@@ -1,6 +1,7 @@
 package values
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -87,7 +88,7 @@ func collide(a, b string) bool {
 func (f *Folder) compare(
 	ctx context.Context, kept record, names []string, wanted map[string][]string,
 ) (stale []string, contentDiffers bool, _ error) {
-	if err := f.checkFoldersOf(names); err != nil {
+	if err := f.checkSubfolders(names); err != nil {
 		return nil, false, err
 	}
 
@@ -100,7 +101,7 @@ func (f *Folder) compare(
 		isOurs := found.Kind == ledger.File && kept.Files[name] != nil
 		if !isMissing && !isOurs {
 			return nil, false, ui.Refusal(api.CodeRefusedByRule, "Move it away, or name another folder with --to.",
-				"%s is in the way, and is not a file that this command wrote", f.locate(name))
+				"cannot replace %s: %s", f.locate(name), cmp.Or(found.Obstacle, "this command has not written it"))
 		}
 
 		differs := found.SHA256 != wanted[name][0]
@@ -115,7 +116,7 @@ func (f *Folder) compare(
 // drop deletes the files that the copy no longer has, and the folders that this empties.
 // A file with other content than was written has become somebody's own, and stays.
 func (f *Folder) drop(ctx context.Context, kept *record, names []string) error {
-	if err := f.checkFoldersOf(names); err != nil {
+	if err := f.checkSubfolders(names); err != nil {
 		return err
 	}
 	kept.Done = ""

@@ -124,8 +124,13 @@ func (list dacl) letsOthersChange(owner, self string, orAdd bool) bool {
 	const (
 		trustedInstaller = "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"
 		inheritOnly      = 0x8
-		replaces         = genericAll | 0x40 | 0x10000 | 0x40000 | 0x80000 // delete a child or itself; set list or owner
-		adds             = 0x40000000 | 0x2 | 0x4                          // generic write; add a file or a folder
+
+		addFile, addFolder, deleteChild     = 0x2, 0x4, 0x40
+		deleteItself, writeList, writeOwner = 0x10000, 0x40000, 0x80000
+		genericWrite                        = 0x40000000
+
+		replaces = genericAll | deleteChild | deleteItself | writeList | writeOwner
+		adds     = genericWrite | addFile | addFolder
 	)
 	isOther := func(sid string) bool {
 		isService := strings.HasPrefix(sid, "S-1-5-80-") || sid == "S-1-5-19" || sid == "S-1-5-20"

@@ -44,7 +44,7 @@ func (f *folder) checkOwner() error {
 		return err
 	}
 	name, _, _, _ := owner.LookupAccount("")
-	return blocked("%s belongs to %s, who may have planted files in it; rename that folder, and push again",
+	return blocked("%s belongs to %s, who may have planted files in it; rename that folder, and try again",
 		f.path, cmp.Or(name, owner.String()))
 }
 

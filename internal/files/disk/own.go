@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"pace-node/internal/files/ledger"
 )
@@ -13,18 +14,23 @@ import (
 // CheckOwnFolder fails if path is a link, or if another account could change that folder or one above it.
 // With create, it makes the missing folders. Otherwise it checks only that it could make them safely.
 func (t Tree) CheckOwnFolder(path string, create bool) error {
-	return Plain(t.checkOwn(path, create, true))
-}
-
-// checkOwn checks the folders from the top down, so that the error names the first unsafe one.
-// Others may create entries in a folder above the last, as in /tmp, if they cannot replace ours.
-func (t Tree) checkOwn(path string, create, isLast bool) error {
-	if above := filepath.Dir(path); above != path {
-		if err := t.checkOwn(above, create, false); err != nil {
-			return err
+	route := []string{path}
+	for route[0] != filepath.Dir(route[0]) {
+		route = slices.Insert(route, 0, filepath.Dir(route[0]))
+	}
+	for _, folder := range route { // From the top down, so that nothing is made below an unsafe folder.
+		if err := t.checkOwn(folder, create, folder == path); err != nil {
+			return Plain(err)
 		}
 	}
+	return nil
+}
 
+// CheckOwnSubfolder is CheckOwnFolder for a folder whose parent has passed that check. It may be missing.
+func (t Tree) CheckOwnSubfolder(path string) error { return Plain(t.checkOwn(path, false, true)) }
+
+// checkOwn checks one folder. Unless it is the last, others may add entries to it, as to /tmp.
+func (t Tree) checkOwn(path string, create, isLast bool) error {
 	own, err := t.parentOf(filepath.Join(path, "any"), create)
 	if _, isMissing := errors.AsType[missingError](err); isMissing {
 		return nil
