@@ -3,6 +3,7 @@
 package inventory
 
 import (
+	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -21,6 +22,10 @@ const (
 	MaxFile    = 64 << 20 // bytes; has room for MaxValues in UTF-16
 	MaxValues  = 20 << 20 // bytes of all rows' values
 	MaxColumns = 1000
+
+	// Each line and each cell takes memory, even if it is empty. These two refuse a file that has little else.
+	maxLines  = 2_000_000 // A spreadsheet has about a million rows, and may save the empty ones too.
+	maxRecord = 1 << 20   // bytes of the headings or of one row, with the empty lines before them
 )
 
 // The headings that are no values.
@@ -49,32 +54,36 @@ type Line struct {
 var (
 	// The first heading is fixed, so the character after it is the separator.
 	firstHeading = lazy.Regexp(`(?i)^ *"? *name *"? *([,;\t]|$)`)
-	// Spreadsheets save an empty row as its separators. Excel's "sep=;" only repeats what the headings show.
-	beforeHeadings = lazy.Regexp(`(?i)^("?sep=."?)?[\s,;]*$`)
+	// Excel's "sep=;" only repeats what the headings show.
+	separatorHint = lazy.Regexp(`(?i)^"?sep=."?`)
 )
+
+// hasCells is false for the lines that may come before the headings. Spreadsheets save an empty row as its separators.
+func hasCells(line string) bool {
+	return strings.TrimLeft(line[len(separatorHint().FindString(line)):], " \t\f\r,;") != ""
+}
 
 // Parse reads a CSV file. Each error names its line, if it has one.
 func Parse(data []byte) (Table, error) {
-	if err := textfile.CheckEnd(data); err != nil {
+	lines, err := readLines(data)
+	if err != nil {
 		return Table{}, err
 	}
-	lines := textfile.Lines(data)
-	if at := slices.IndexFunc(lines, func(line string) bool { return !textfile.IsUTF8(line) }); at >= 0 {
-		return Table{}, fmt.Errorf(`line %d is not UTF-8; save the file as "CSV UTF-8"`, at+1)
-	}
 
-	first := slices.IndexFunc(lines, func(line string) bool { return !beforeHeadings().MatchString(line) })
+	first := slices.IndexFunc(lines, hasCells)
 	if first < 0 {
 		return Table{}, errors.New(`the file is empty; its first line must have headings, as in "name,labels.role,port"`)
 	}
-	match := firstHeading().FindStringSubmatch(lines[first])
+	match := firstHeading().FindStringSubmatch(lines[first][:min(len(lines[first]), maxRecord)])
 	if match == nil {
 		return Table{}, fmt.Errorf(`line %d must have the headings, and the first must be "name", `+
 			`as in "name,labels.role,port"; the separator is a comma, a semicolon or a tab`, first+1)
 	}
 
 	clear(lines[:first]) // The reader skips empty lines, but counts them.
-	p := parser{reader: csv.NewReader(strings.NewReader(strings.Join(lines, "\n"))), lines: lines}
+	p := parser{lines: lines, text: strings.Join(lines, "\n")}
+	p.input.R = strings.NewReader(p.text)
+	p.reader = csv.NewReader(&p.input)
 	p.reader.FieldsPerRecord = -1
 	p.reader.ReuseRecord = true
 	if match[1] != "" {
@@ -87,10 +96,29 @@ func Parse(data []byte) (Table, error) {
 	return p.Table, nil
 }
 
+// readLines returns the lines of a file, in UTF-8.
+func readLines(data []byte) ([]string, error) {
+	text := textfile.Decode(data)
+	if max(bytes.Count(text, []byte("\n")), bytes.Count(text, []byte("\r"))) > maxLines {
+		return nil, fmt.Errorf("there are more lines than the limit of %d", maxLines)
+	}
+	if err := textfile.CheckEnd(data); err != nil {
+		return nil, err
+	}
+
+	lines := textfile.Lines(data)
+	if at := slices.IndexFunc(lines, func(line string) bool { return !textfile.IsUTF8(line) }); at >= 0 {
+		return nil, fmt.Errorf(`line %d is not UTF-8; save the file as "CSV UTF-8"`, at+1)
+	}
+	return lines, nil
+}
+
 type parser struct {
 	Table
-	reader *csv.Reader
 	lines  []string
+	text   string           // the lines, joined
+	input  io.LimitedReader // of text; it gets a new limit for each record
+	reader *csv.Reader      // of input
 
 	lineOfName, lineOfID map[string]int
 	size                 int // of the values so far
@@ -100,7 +128,13 @@ func (p *parser) parse() error {
 	p.lineOfName = map[string]int{}
 	p.lineOfID = map[string]int{}
 	for {
+		start := p.reader.InputOffset()
+		p.input.N = maxRecord
 		record, err := p.reader.Read()
+		if p.input.N == 0 {
+			return fmt.Errorf("line %d: the row is longer than the limit of %d MiB; a closing quote may be missing",
+				1+strings.Count(p.text[:start], "\n"), maxRecord>>20)
+		}
 		if errors.Is(err, io.EOF) {
 			return nil
 		}

@@ -117,6 +117,8 @@ func TestRefusalNamesItsLineAndNoValue(t *testing.T) {
 		"too many rows":          {"name\n" + rows.String(), fleet.MaxRows + 2},
 		"too many columns":       {"name" + columns.String() + "\n", 1},
 		"too many bytes":         {"name,v\n" + large.String(), fitting + 2},
+		"too many empty cells":   {start + "cedar,db,hunter2" + strings.Repeat(",", 2*maxRecord) + "\n", 3},
+		"too many empty lines":   {start + strings.Repeat(",\n", maxLines), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse([]byte(c.text))
