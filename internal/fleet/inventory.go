@@ -20,6 +20,7 @@ type Inventory struct {
 	Changed    uint64 `json:"changed,omitempty"`    // the revision of the last batch, which shows a second writer
 	Completed  uint64 `json:"completed,omitempty"`  // the revision at which an inventory command last ended
 	Unfinished bool   `json:"unfinished,omitempty"` // a command has sent some of its batches, but not the last
+	Lost       bool   `json:"lost,omitempty"`       // the only voter has lost changes since Completed; see PausedByLoss
 	// Names has the name of every row, sorted. It stays when the row ends with its machine.
 	Names []string `json:"row_names,omitempty"`
 }
@@ -36,9 +37,10 @@ func (v *View) CanStoreRows() bool { return v.WriteFormat() >= inventoryFormat }
 // IsFirstInventory reports whether the next inventory command is the fleet's first, or finishes that one.
 func (v *View) IsFirstInventory() bool { return v.Inventory().Completed == 0 && !v.RowsInDoubt() }
 
-// RowsInDoubt reports whether a recovery may have lost rows or brought back old ones, and no inventory has run since.
+// RowsInDoubt reports whether a recovery or a loss of changes may have lost rows or brought back old ones, and no
+// inventory command has completed since.
 func (v *View) RowsInDoubt() bool {
-	return v.HasInventory() && v.Recovery().Predates(v.Inventory().Completed)
+	return v.HasInventory() && (v.Inventory().Lost || v.Recovery().Predates(v.Inventory().Completed))
 }
 
 // AnswersWithRows reports whether each machine's row is its whole answer, because the fleet records no helper.
@@ -136,6 +138,7 @@ func (c SetRows) apply(tx *transaction) *refusal {
 		inventory.Unfinished = true
 	} else if c.Part == LastRows {
 		inventory.Unfinished = false
+		inventory.Lost = false
 		inventory.Completed = tx.Revision()
 	}
 	tx.result.Changed |= ChangedProgress | ChangedOther

@@ -52,6 +52,14 @@ func TestOnlyAWholeInventoryEndsTheDoubtAfterARecovery(t *testing.T) {
 	}
 }
 
+func TestLossOfChangesPutsRowsInDoubt(t *testing.T) {
+	s := newFleet(t, RoleLearner)
+	must(t, s, setRows(LastRows, nil), cmd(AuditMany{What: ActionChangesLost, Machines: []string{id(1)}}))
+	equal(t, s.View().RowsInDoubt(), true)
+	must(t, s, setRows(LastRows, nil))
+	equal(t, s.View().RowsInDoubt(), false)
+}
+
 func TestNewValuesAreHiddenFromLearners(t *testing.T) {
 	sent, _ := ForLearners(cmd(SetRows{Part: LastRows, Rows: map[string]Row{id(1): {Name: "pc1"}}}).Encode())
 	equal(t, IsEmptyCommand(sent), true)

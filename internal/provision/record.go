@@ -135,8 +135,7 @@ func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	case len(copies) > 0:
 		return fleet.Helper{Voter: copies[0]}, true
 	}
-	isUnknown := recorded == fleet.Helper{} && !view.HasInventory() // Otherwise forgotten values are rows.
-	isLost := view.HasLostHelper() || (isUnknown && l.hasForgottenValues(view))
+	isLost := view.HasLostHelper() || (recorded == fleet.Helper{} && l.hasForgottenValues(view))
 	return fleet.Helper{Vacancy: fleet.HelperLost}, isLost
 }
 
@@ -146,6 +145,7 @@ func (s *Service) noteForgottenValues(id string, status wire.QueryAnswer) (isNew
 	view := s.node.View()
 	m, _ := view.Member(id)
 	hasValues := status.ConfigDigest != "" && !status.Wants && !status.Exempt // Wants rules out another fleet's.
+	hasValues = hasValues && !status.WithInventory                            // Those need no helper; see noteLostInventory.
 	if !view.Recovered() || !hasValues || m.Provision.ConfigDigest != "" || s.hasForgottenValues(view) {
 		return false
 	}

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"maps"
 
+	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/wire"
 	"pace-node/internal/provision/choice"
 	"pace-node/internal/provision/helper"
 	"pace-node/internal/queue"
@@ -42,10 +44,37 @@ func (j *activeJob) addRow(answer sourcedAnswer) {
 	}
 }
 
-// awaitRow is the result for a machine that has the name of a row, but not the row. Storing a row ends the wait at
-// once, so the retry is only for a machine that takes another name.
-func (j *activeJob) awaitRow() queue.Result {
-	return queue.Result{Outcome: queue.Deferred, Error: queue.WhyAwaitsRow, RetryAfter: j.cfg.Options.Interval}
+// whyRowIsUnknown returns why the machine must get no answer before the next inventory command, or "".
+func (j *activeJob) whyRowIsUnknown() string {
+	switch {
+	case j.view.AwaitsRow(&j.member):
+		return queue.WhyAwaitsRow
+	case j.status.WithInventory && !j.view.HasInventory():
+		return "its values are from an inventory that the fleet has lost. " + rowsAdvice
+	}
+	return ""
+}
+
+// noteLostInventory remembers if a machine has values from an inventory that this voter lacks, as with a backup from
+// before the first one. The machine may lie, so that only causes a warning, and keeps its own values as they are.
+func (s *Service) noteLostInventory(status wire.QueryAnswer) {
+	if view := s.node.View(); status.WithInventory && !view.HasInventory() {
+		s.lostInventoryOf.Store(new(view.FleetID()))
+	}
+}
+
+// DescribeInventory returns nil if the fleet has no inventory. Call it on a voter.
+func (s *Service) DescribeInventory() *api.InventoryStatus {
+	view := s.node.View()
+	if view.HasInventory() {
+		return api.InventoryStatusOf(view)
+	}
+	id := s.lostInventoryOf.Load()
+	isClaimed := id != nil && *id == view.FleetID()
+	if isClaimed && (view.Recovered() || len(view.Witnesses()) > 0) {
+		return &api.InventoryStatus{InDoubt: true}
+	}
+	return nil
 }
 
 // noteHeldRow remembers a machine whose row waits for its release. The caller holds l.mu.

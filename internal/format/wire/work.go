@@ -25,6 +25,8 @@ type QueryAnswer struct {
 	Certified    bool   `json:"certified,omitempty"`     // its configuration has a certificate from this fleet
 	HasCA        bool   `json:"has_ca,omitempty"`        // it has a ca.pem from this fleet, even among damaged files
 	ClockMS      int64  `json:"clock_ms,omitempty"`      // its time in Unix milliseconds; 0 in a startup event
+	// WithInventory is ConfigureBody.WithInventory of its configuration, if that is from this fleet.
+	WithInventory bool `json:"with_inventory,omitempty"`
 
 	// Lease is a random token that the leader must send with each step. The machine chooses a new one at each start,
 	// with each configuration, and when it changes its fleet or its fleet is recovered. A delayed request then has an
@@ -72,9 +74,10 @@ type ConfigureBody struct {
 	Key            string              `json:"key,omitempty"`         // PEM
 	ActionPolicies map[string]string   `json:"action_policies,omitempty"`
 	OPAPolicies    map[string]string   `json:"opa_policies,omitempty"`
-	ServerClaims   json.RawMessage     `json:"server_claims,omitempty"` // an object
-	Files          map[string]WorkFile `json:"files,omitempty"`         // by relative path, parts joined by "/"
-	DryRun         bool                `json:"dry_run,omitempty"`       // validate only
+	ServerClaims   json.RawMessage     `json:"server_claims,omitempty"`  // an object
+	Files          map[string]WorkFile `json:"files,omitempty"`          // by relative path, parts joined by "/"
+	WithInventory  bool                `json:"with_inventory,omitempty"` // the fleet has an inventory
+	DryRun         bool                `json:"dry_run,omitempty"`        // validate only
 }
 
 // ConfigureAnswer is the answer of the step configure.

@@ -122,6 +122,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 	isOurs := a.current.FleetID == fleetID
 	status := wire.QueryAnswer{
 		Component: a.cfg.Component, BootID: a.bootID, Busy: a.writing, HasCA: isOurs && a.current.has(caFile),
+		WithInventory: isOurs && a.current.WithInventory,
 	}
 	if a.damage == nil {
 		status.ConfigDigest = a.current.Digest
@@ -294,6 +295,7 @@ func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.Config
 	}
 
 	next := newManifest(fleetID, files)
+	next.WithInventory = body.WithInventory
 	changes := a.changes(next, files)
 	answer := wire.ConfigureAnswer{Digest: next.Digest, Same: isSame(changes)}
 	if body.DryRun {

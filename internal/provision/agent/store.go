@@ -40,6 +40,8 @@ type manifest struct {
 	FleetID string          `json:"cluster"`
 	Digest  string          `json:"digest"` // depends only on Files
 	Files   []manifestEntry `json:"files"`
+
+	WithInventory bool `json:"with_inventory,omitempty"` // see wire.ConfigureBody
 }
 
 type manifestEntry struct {
