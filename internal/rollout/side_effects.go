@@ -104,8 +104,9 @@ func (s *Service) helperEffects(m *fleet.Member, question planner.Question) (kin
 		kinds = append(kinds, api.CertificateRemoved)
 	}
 	// A canary may fail before the helper has answered for the others. That does not stop their answers.
-	isQueued := m.Provision.Attempts == 0 && (m.Provision.Asked || m.HelperRevision() > m.Provision.HelperRevision)
-	if m.Deployment.HasUntestedAnswer() || (isQueued && m.Deployment.Push != 0 && s.node.HasHelper()) {
+	isWanted := m.Provision.Asked || (m.HelperRevision() > m.Provision.HelperRevision && !m.RowAwaitsRelease())
+	isQueued := isWanted && m.Provision.Attempts == 0 && s.node.Connected(m.ID) && s.node.HasHelper()
+	if m.Deployment.HasUntestedAnswer() || (isQueued && m.Deployment.Push != 0) {
 		kinds = append(kinds, api.ValuesStored)
 	}
 	if m.Provision.HasValues() && !s.node.UsesHelper() {

@@ -285,7 +285,7 @@ func TestSelectorSeesAnEditAtOnce(t *testing.T) {
 
 func TestStoppedCommandNamesTheMachinesWithNewValues(t *testing.T) {
 	for _, command := range [][]string{{"apply", "--all"}, {"label", "--all", "rack=7", "--yes"}} {
-		runWithCopies(t, 1, 2, func(s *copiesSite) {
+		runWithCopies(t, 1, 3, func(s *copiesSite) {
 			s.giveCopy(s.hosts[0], s.newCopy(0), oneWorker)
 			s.wantToken("old", s.hosts...)
 			s.rollOut(change{name: "shop", apply: func(h *host) error {
@@ -299,13 +299,16 @@ func TestStoppedCommandNamesTheMachinesWithNewValues(t *testing.T) {
 				command = append(command, "--key="+s.key.File)
 				s.alter(func(c *helperCopy) { c.takes = 8 * time.Second }, s.hosts[0])
 			}
+			offline := s.hosts[3]
+			offline.Stop()
 			s.setToken("bad", s.hosts[0])
 			output := s.wantExit(s.pacectl(command...), 1)
-			s.wantToken("bad", s.hosts...)
+			s.wantToken("bad", s.hosts[:3]...)
 			s.Equal(strings.Contains(output, "not touched"), false)
 			_, stored, _ := strings.Cut(output, "are stored")
 			stored, _, _ = strings.Cut(stored, "\n")
 			s.Contains(stored, s.hosts[0].Name, s.hosts[1].Name, s.hosts[2].Name)
+			s.Equal(strings.Contains(stored, offline.Name), false)
 		})
 	}
 }
