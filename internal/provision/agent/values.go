@@ -17,13 +17,8 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-const (
-	// SettingsFile is the file of a configuration that holds its settings.
-	SettingsFile = settingsFile
-
-	// valuesWait is how long a request waits for a new configuration. A watcher checks its copy after each such wait.
-	valuesWait = 10 * time.Second
-)
+// valuesWait is how long a request waits for a new configuration. A watcher checks its copy after each such wait.
+const valuesWait = 10 * time.Second
 
 // fixedNames are the files of a configuration outside the folders policies and files.
 var fixedNames = []string{settingsFile, "server_claims.json", certificateFile, caFile, keyFile}
