@@ -73,6 +73,26 @@ func TestParseAnswer(t *testing.T) {
 		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"text":"b","mode":420}}}}`, reasonInvalid},
 		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"mode":"0644"}}}}`, reasonInvalid},
 		{`{"configuration":{"a":"b"},"pace":{"retry_after":90,"files":{"a":{"text":"b","mode":"0640"}}}}`, ""},
+
+		// No character is replaced.
+		{`{"configuration":{"a":"SECRET\udcfc\udcdfe"}}`, reasonOutput},
+		{`{"configuration":{"a\ud83d":"b"}}`, reasonOutput},
+		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"text":"SECRET\ud83d"}}}}`, reasonOutput},
+		{"\ufeff" + `{"configuration":{"a":"` + "p\xe4ss" + `"}}`, reasonOutput},
+		{strings.Replace(textforms.UTF16(goodAnswer), "S\x00", "\xfc\xdc", 1), reasonOutput},
+		{`{"configuration":{"a":"\ud83d\ude00 \ufffd \\udcfc"}}`, ""},
+		{textforms.UTF16(`{"configuration":{"a":"` + "\U0001f600 \ufffd" + `"}}`), ""},
+		{"\xfe\xff\x00{\x00}", reasonInvalid}, // It is read, and lacks a configuration.
+
+		// Only our own part has no unknown keys.
+		{`{"configuration":{"a":"b"},"pace.files":{"a":{"text":"SECRET"}}}`, reasonInvalid},
+		{`{"defer":true,"Pace.retry_after":90}`, reasonInvalid},
+		{`{"defer":true,"pace":{"retry-after":90}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"file":{"a":{"text":"SECRET"}}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"file":{}},"pace":{"files":{}}}`, reasonInvalid},
+		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"text":"b","owner":"SECRET"}}}}`, reasonInvalid},
+		{`{"configuration":{"pace.files":"b"},"pacemaker.a":1,"other":{"pace":{"a":1}},"pace":null}`, ""},
+		{`{"Configuration":{"a":"b","a":"c"},"Pace":{"Retry_After":9,"Files":{"a":{"Text":"b","MODE":"0640"}}}}`, ""},
 	} {
 		_, err := parseAnswer([]byte(c.text))
 		if reasonOf(err) != c.reason || strings.Contains(fmt.Sprint(err), "SECRET") {

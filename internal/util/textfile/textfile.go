@@ -72,5 +72,18 @@ func Mark(data []byte) string {
 	return ""
 }
 
+// IsBrokenUTF16 reports whether a file is in UTF-16, and has half of a character, which Decode replaces.
+func IsBrokenUTF16(data []byte) bool {
+	if !IsUTF16(data) {
+		return false
+	}
+	order := unicode.BigEndian
+	if Mark(data) == "\xff\xfe" {
+		order = unicode.LittleEndian
+	}
+	again, _ := unicode.UTF16(order, unicode.UseBOM).NewEncoder().Bytes(Decode(data))
+	return len(data) > len(Mark(data)) && !bytes.Equal(again, data)
+}
+
 // IsUTF16 reports whether a file starts with a byte order mark of UTF-16.
 func IsUTF16(data []byte) bool { return Mark(data) != "" && Mark(data) != UTF8Mark }
