@@ -54,6 +54,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 	case MethodLeave:
 		a.largeFiles.DropStaged()
 		err = secrets.DeleteAll(a.home)
+	case MethodDeleteValues:
+		err = secrets.DeleteHelperFiles(a.home)
 	case MethodWait:
 		answer.BootID = a.Power.BootID()
 		answer.Status, err = a.wait(ctx, request.Attempt, request.Phase, request.Line)

@@ -81,6 +81,7 @@ const (
 	MethodSecretFiles   Method = "placed"   // list the placed files that hold a secret
 	MethodBind          Method = "bind"     // limit the keys that have no fleet yet to the machine's fleet
 	MethodLeave         Method = "leave"    // delete the secrets, because the machine has left its fleet
+	MethodDeleteValues  Method = "values"   // delete the copies of the helper's files, for the same reason
 )
 
 // refusals names the errors that errors.Is must still recognize on the node's side of the socket.

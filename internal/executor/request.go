@@ -25,7 +25,8 @@ type Request struct {
 	Upgrade     string `json:"upgrade"` // $PACE_UPGRADE, the pace-node version to install; ignored if invalid
 
 	// LockProvisioned keeps the folder Provisioned unchanged while it is read. It may be nil.
-	LockProvisioned func(context.Context) (unlock func(), err error) `json:"-"`
+	// Scripts get that folder only if fleet, whose helper has answered, is Fleet.
+	LockProvisioned func(context.Context) (fleet string, unlock func(), err error) `json:"-"`
 
 	Secrets messages.SecretUpdate `json:"secrets,omitzero"`
 	// LabelChanges are signed documents, oldest first. Once they are verified, they set $PACE_LABEL_name.

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"pace-node/internal/api"
-	"pace-node/internal/formation"
 	"pace-node/internal/membership/recovery"
 )
 
@@ -24,20 +23,6 @@ func (b *Backend) PreviewLeave(ctx context.Context, _ api.Sender, _ api.None) (a
 		return api.LeavePreview{}, api.Busy(err.Error(), "Run the command again.")
 	}
 	return api.LeavePreview{SecretFiles: found}, nil
-}
-
-// Leave takes this machine out of its fleet, or stops it from joining one.
-func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (api.Done, error) {
-	// Always drop a stored invite, so that the machine does not join with it afterwards.
-	// If the machine is still alone, that is all there is to undo: its own fleet of one stays.
-	hadInvite, err := b.Finder.DropInvite()
-	if err != nil {
-		return api.Done{}, err
-	}
-	if hadInvite && b.Manager.Status().Mode == formation.Solitary {
-		return b.done("This machine has discarded its invite.", nil)
-	}
-	return b.done(recovery.Leave(ctx, b.Manager, b.Leader, r.Force))
 }
 
 // PreviewRecovery says what Recover would do.

@@ -145,6 +145,8 @@ func (a *Agent) whyWanted(fleetID string) string {
 		return "it has no configuration"
 	case a.damage != nil:
 		return "its configuration is damaged: " + wire.Printable(a.damage.Error())
+	case a.current.FleetID == deleted:
+		return "its configuration was deleted when it left a fleet"
 	case a.current.FleetID != fleetID:
 		return "its configuration is from another fleet"
 	case a.cfg.Always && !a.configured:

@@ -322,3 +322,41 @@ func TestInventory(t *testing.T) {
 	equal(t, must(wire.DecodeDocument[wire.Inventory](text)).Facts["id"], "m")
 	equal(t, strings.Contains(string(text), ":null"), false)
 }
+
+func (m *machine) fleetOfFiles() string {
+	fleetID, unlock, err := m.LockForScripts(m.t.Context())
+	equal(m.t, err, nil)
+	unlock()
+	return fleetID
+}
+
+func TestConfigurationCountsOnlyInItsFleet(t *testing.T) {
+	m := setup(t)
+	m.install(body("token"))
+	digest := m.Status().ConfigDigest
+
+	m.join("second")
+	equal(t, m.fleetOfFiles(), "first")
+	equal(t, m.Verify(t.Context(), digest) != nil, true)
+
+	m.join("first", fleet.Recover{ID: "m", RecoveryID: "r"})
+	m.restart()
+	equal(t, m.Verify(t.Context(), digest), nil)
+	equal(t, m.Status().Wants, false)
+}
+
+func TestMachineThatReturnsWantsItsDeletedConfigurationAgain(t *testing.T) {
+	m := setup(t)
+	m.install(body("token"))
+	must(m.RequestCertificate(t.Context(), leased(m, api.None{})))
+	equal(t, m.Delete(t.Context()), nil)
+
+	for range 2 {
+		equal(t, m.store.exists("current/files/d/f") || m.store.exists(requestKeyFile), false)
+		equal(t, m.HasFiles(), false)
+		equal(t, m.Status().Wants, true)
+		m.restart()
+	}
+	m.install(body("token"))
+	m.has("token")
+}

@@ -17,8 +17,8 @@ const (
 	recordPoll    = 20 * time.Millisecond
 )
 
-// Verify returns an error unless the configuration on disk is whole, and has the digest from the leader's order.
-// It waits for a running step.
+// Verify returns an error unless the configuration on disk is whole, is from this fleet, and has the digest from the
+// leader's order. It waits for a running step.
 //
 // A renewal can overtake that order. Verify then also waits until the leader has recorded the renewal, because the
 // leader would otherwise blame this machine for the refusal.
@@ -30,6 +30,8 @@ func (a *Agent) Verify(ctx context.Context, digest string) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+	case current.FleetID != a.node.View().FleetID():
+		return errors.New("the helper's files are not from this fleet, and it waits for new ones")
 	case current.Digest != digest:
 		a.awaitRecordOtherThan(ctx, digest)
 		return errors.New("the helper's files are not those that the leader expects. The leader retries by itself")
