@@ -2,8 +2,8 @@ package rollout
 
 import (
 	"cmp"
+	"iter"
 	"maps"
-	"slices"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -43,7 +43,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		paths string
 	}
 	names := map[key][]string{}
-	for id, reported := range s.reportedSideEffects(question.Machines) {
+	for id, reported := range s.reportedSideEffects(question.Candidates(v)) {
 		m, isMember := v.Member(id)
 		if !isMember || reported.attempt != attemptID(v, &m.Deployment) || !concerns(&m) {
 			continue
@@ -141,9 +141,8 @@ func countAnswers(v *fleet.View, question planner.Question) (counts []api.Answer
 	return counts
 }
 
-// reportedSideEffects returns what the machines have reported, by their ids. Only the leader knows that.
-// Without ids, it covers all machines.
-func (s *Service) reportedSideEffects(ids []string) map[string]sideEffects {
+// reportedSideEffects returns what these machines have reported, by their ids. Only the leader knows that.
+func (s *Service) reportedSideEffects(members iter.Seq[*fleet.Member]) map[string]sideEffects {
 	l := s.leader.Load()
 	if l == nil {
 		return nil
@@ -152,12 +151,9 @@ func (s *Service) reportedSideEffects(ids []string) map[string]sideEffects {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reported := map[string]sideEffects{}
-	if len(ids) == 0 {
-		ids = slices.Collect(maps.Keys(l.contacts))
-	}
-	for _, id := range ids {
-		if c := l.contacts[id]; c != nil && c.sideEffects.attempt != "" {
-			reported[id] = c.sideEffects
+	for m := range members {
+		if c := l.contacts[m.ID]; c != nil && c.sideEffects.attempt != "" {
+			reported[m.ID] = c.sideEffects
 		}
 	}
 	return reported
