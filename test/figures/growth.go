@@ -31,10 +31,7 @@ func (g growth) measurement() measurement {
 		r.cleanUp()
 		large := g.measure(r, r.size(10*g.usual, 2))
 		for command, cpu := range large {
-			name := g.rowName(command)
-			r.add(name, float64(cpu)/float64(usual[command]))
-			r.add(name+usualCPU, float64(usual[command]))
-			r.add(name+largeCPU, float64(cpu))
+			r.addGrowth(g.rowName(command), usual[command], cpu)
 		}
 	}
 	return m
@@ -44,6 +41,13 @@ func (g growth) rowName(command string) string { return "grow-" + g.name + "-" +
 
 // A row of growth keeps the two CPU times under its name with these endings.
 const usualCPU, largeCPU = "/usual", "/large"
+
+// addGrowth records two times and their ratio.
+func (r *run) addGrowth(name string, usual, large time.Duration) {
+	r.add(name, float64(large)/float64(usual))
+	r.add(name+usualCPU, float64(usual))
+	r.add(name+largeCPU, float64(large))
+}
 
 // cpuTimes returns the two CPU times behind a row of growth, and nothing for any other row.
 func (r *run) cpuTimes(name string) string {

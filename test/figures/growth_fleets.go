@@ -21,7 +21,7 @@ import (
 func growthOfFleets() []growth {
 	return []growth{
 		growthOfMachines(), growthOfNodes(), growthOfQueue(), growthOfSecrets(), growthOfPushes(), growthOfLabels(),
-		growthOfSigners(), growthOfInvites(), growthOfLog(),
+		growthOfSigners(), growthOfInvites(), growthOfLog(), growthOfRows(), growthOfColumns(),
 	}
 }
 

@@ -67,7 +67,7 @@ func measurements() []measurement {
 		largeCosts, rollbackTraffic, lineBesideSmallFiles, backupCosts,
 		pushAgainstClush, runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,
-		wholeFleet, largeFailover, queueOfThreeVoters,
+		oneRow, wholeFleet, largeFailover, queueOfThreeVoters,
 	}, growthMeasurements()...)
 }
 
