@@ -21,7 +21,7 @@ const (
 		check-voter-links remove-learners note-successor label label-signing set-secret remove-secret secrets
 		fingerprints store-secret-file secret-file run upload-folder deliver-folder add-signers survey-signers
 		queue queue-entry helper choose-helper try-helper reapply push pause resume verdict hold release
-		signature files entries archive rollback`
+		signature files entries archive rollback rows set-rows`
 )
 
 // reaches reports whether any method takes a sender as far as the operation's decoder, which comes after all access

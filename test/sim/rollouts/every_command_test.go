@@ -94,6 +94,8 @@ var commandRows = []commandRow{
 	{line: "apply m01 m03", prepare: (*drill).pushOnce, voterOff: exitVotersWait,
 		done: func(s *drill) bool { return len(s.runsOf(v1.name)) > len(s.hosts) }},
 	{line: "label m01 role=db $SIGN", done: func(s *drill) bool { return s.status(s.hosts[1]).Labels["role"] == "db" }},
+	{line: "inventory $FILE --yes $SIGN", prepare: (*drill).writeInventory,
+		done: func(s *drill) bool { return s.hosts[1].values() == "threads=8" }},
 	{line: "helper m01", prepare: (*drill).addHelpers,
 		done: func(s *drill) bool { return s.lead().View().Helper().Voter == s.hosts[1].ID() }},
 	{line: "hold m01", done: (*drill).isHeld},
@@ -300,6 +302,10 @@ func (s *drill) addHelpers() {
 		h.Restart(h.configure, sim.Provisioner)
 		s.until(patience, h.ProvisionedBy(s.hosts[0].Machine))
 	}
+}
+
+func (s *drill) writeInventory() {
+	s.words["FILE"] = s.TempFile("name,labels.role,threads\nm01,db,8\n")
 }
 
 func (s *drill) setSecret() { s.wantExit(s.startSecret("value", "--to="+s.words["ID"]), 0) }

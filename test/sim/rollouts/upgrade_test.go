@@ -8,8 +8,8 @@ import (
 	"pace-node/internal/planner"
 )
 
-// upgrade restarts h, and makes the fleet believe that h has run a version with the format before this one.
-func (s *site) upgrade(h *host) {
+// stopAsOlderVersion stops h, and makes the fleet believe that h has run a version with the format before this one.
+func (s *site) stopAsOlderVersion(h *host) {
 	h.Stop()
 	m := s.leader().Entry(h.Machine)
 	_, err := s.leader().Propose(s.Context(), fleet.Command{Payload: fleet.Announce{
@@ -17,7 +17,6 @@ func (s *site) upgrade(h *host) {
 		Version: m.Version, Format: fleet.Format - 1, Endpoints: m.Endpoints,
 	}})
 	s.Must(err)
-	h.Start()
 }
 
 // A revert installs the previous version again, which could not read a newer format.
@@ -29,7 +28,8 @@ func TestFleetKeepsItsFormatWhileAnUpgradeMayRevert(t *testing.T) {
 		s.push(v2)
 		s.Equal(s.waitForStart(v2.name, 1), last)
 
-		s.upgrade(last)
+		s.stopAsOlderVersion(last)
+		last.Start()
 		s.wait(30 * time.Second)
 		s.Equal(s.status(last).Configuration, planner.Applying)
 		s.Equal(leader.View().WriteFormat(), fleet.Format-1)

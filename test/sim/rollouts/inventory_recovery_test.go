@@ -1,0 +1,106 @@
+package rollouts
+
+import (
+	"testing"
+	"time"
+
+	"pace-node/internal/api/conditions"
+	"pace-node/internal/planner"
+	"pace-node/test/sim"
+)
+
+// A recovery may lose rows, or bring back old ones. So no machine gets an answer until the inventory has run again.
+
+// recoverOn loses the only voter, and recovers the fleet on a learner. That learner then comes first in s.hosts.
+func (s *inventorySite) recoverOn(learner *host) {
+	s.Helper()
+	s.Allow("") // A fleet that has lost its voter has reason to warn.
+	lost := s.hosts[0]
+	s.switchOff(lost)
+	s.Must(learner.Recover())
+	for _, h := range s.hosts[1:] {
+		if h != learner {
+			s.Must(h.Follow(learner.Machine, learner.Endpoint()))
+			s.until(patience, h.Follows(learner.Machine))
+		}
+	}
+	s.Must(learner.Remove(lost.Machine))
+	s.hosts = s.hosts[1:]
+	s.Equal(s.hosts[0], learner)
+	s.Must(learner.Confirm(s.key))
+	s.resume()
+}
+
+func TestRestoreBringsBackNoOldRow(t *testing.T) {
+	inventoryWithAndWithoutBundle(t, 1, 2, func(s *inventorySite) {
+		alder, birch, cedar := s.hosts[0], s.hosts[1], s.hosts[2]
+		s.deliver(0, "name,n m00,1 m01,1")
+		backup := alder.Backup()
+		const current = "name,n m00,1 m01,2 m02,2"
+		s.deliverInPerson(0, current)
+
+		s.restore(backup, birch, cedar)
+		s.resume()
+		s.wantWarning(conditions.InventoryIncomplete)
+		s.wantFailure(s.pacectl("apply", birch.Name))
+		s.Equal(birch.values(), "n=2")
+		s.wantToStayBehind(cedar, "n=2")
+		s.Equal(alder.values(), noAnswer)
+
+		// The backup does not know that cedar is the machine of its row.
+		s.deliver(exitDeferred, current)
+		s.wantValues(birch, "n=2")
+		s.wantToStayBehind(cedar, "n=2")
+
+		s.deliverInPerson(0, current)
+		s.wantValues(alder, "n=1")
+		s.wantValuesOnceUpToDate(cedar, "n=2")
+		s.Equal(len(s.problemsOf(conditions.InventoryIncomplete)), 0)
+	})
+}
+
+// The file then equals the backup, but not what the machine has.
+func TestRevertAfterARestoreReachesTheMachine(t *testing.T) {
+	inventoryWithAndWithoutBundle(t, 1, 1, func(s *inventorySite) {
+		birch := s.hosts[1]
+		s.deliver(0, "name,n m01,1")
+		backup := s.hosts[0].Backup()
+		s.deliver(0, "name,n m01,2")
+
+		s.restore(backup, birch)
+		s.resume()
+		s.deliver(0, "name,n m01,1")
+		s.wantValues(birch, "n=1")
+	})
+}
+
+func TestRecoveryOnALearnerLosesNoValue(t *testing.T) {
+	inventoryWithAndWithoutBundle(t, 1, 3, func(s *inventorySite) {
+		birch, labeled, plain := s.hosts[1], s.hosts[2], s.hosts[3]
+		const table = "name,labels.role,n m02,db,2 m03,,3"
+		s.deliver(0, table)
+		s.recoverOn(birch)
+		s.wantWarning(conditions.InventoryIncomplete)
+		s.wantFailure(s.pacectl("apply", "--all"))
+		s.wantToStayBehind(labeled, "n=2")
+
+		s.deliver(exitDeferred, table)
+		s.wantValuesOnceUpToDate(labeled, "n=2")
+		s.wantToStayBehind(plain, "n=3")
+		s.deliverInPerson(0, table)
+		s.wantValuesOnceUpToDate(plain, "n=3")
+	})
+}
+
+func TestRecoveryOfAFleetWithoutAnInventoryNeedsNone(t *testing.T) {
+	runWithInventory(t, 1, 1, func(s *inventorySite) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		s.restart(alder, sim.Provisioner)
+		s.wait(time.Minute)
+		s.restore(alder.Backup(), birch)
+		s.resume()
+		s.ctl("apply", birch.Name)
+		s.wantState(planner.UpToDate, s.hosts...)
+		s.Equal(len(s.problemsOf(conditions.InventoryIncomplete)), 0)
+	})
+}
