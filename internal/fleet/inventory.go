@@ -21,6 +21,8 @@ type Inventory struct {
 	Completed  uint64 `json:"completed,omitempty"`  // the revision at which an inventory command last ended
 	Unfinished bool   `json:"unfinished,omitempty"` // a command has sent some of its batches, but not the last
 	Lost       bool   `json:"lost,omitempty"`       // the only voter has lost changes since Completed; see PausedByLoss
+	// Delivering is set by the first batch that has rows, or ends a command. A command sends all its names before that.
+	Delivering bool `json:"delivering,omitempty"`
 	// Names has the name of every row, sorted. It stays when the row ends with its machine.
 	Names []string `json:"row_names,omitempty"`
 }
@@ -45,7 +47,7 @@ func (v *View) RowsInDoubt() bool {
 
 // AnswersWithRows reports whether each machine's row is its whole answer, because the fleet records no helper.
 func (v *View) AnswersWithRows() bool {
-	return v.HasInventory() && !v.IsFirstInventory() && !v.Helper().IsExpected()
+	return (v.Inventory().Delivering || v.RowsInDoubt()) && !v.Helper().IsExpected()
 }
 
 // ListsRow reports whether the inventory has a row with this name, in upper or lower case.
@@ -134,6 +136,7 @@ func (c SetRows) apply(tx *transaction) *refusal {
 
 	inventory := &tx.data.Inventory
 	inventory.Changed = tx.Revision()
+	inventory.Delivering = inventory.Delivering || len(c.Rows) > 0 || c.Part == LastRows
 	if c.Part == MoreRows {
 		inventory.Unfinished = true
 	} else if c.Part == LastRows {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
 	"pace-node/internal/planner"
@@ -95,6 +96,29 @@ func (s *inventorySite) largeTable(n string) (table, values string) {
 		table += " " + h.Name + "," + n + "," + padding
 	}
 	return table, "n=" + n + " padding=" + padding
+}
+
+func TestInterruptedInventoryWarnsUntilItIsRepeated(t *testing.T) {
+	inventoryWithAndWithoutBundle(t, 1, 5, func(s *inventorySite) {
+		for _, n := range []string{"1", "2"} { // the fleet's first inventory, and a later one
+			table, values := s.largeTable(n)
+			s.interrupt(1, table)
+			s.wantWarning(conditions.InventoryIncomplete)
+			s.wait(90 * time.Second)
+			for _, h := range s.hosts[1:] {
+				if m := s.leader().Entry(h.Machine); m.Row.DecodeValues()["n"] == n && h.values() != values {
+					s.Equal(s.status(h).Configuration == planner.UpToDate, false)
+				}
+			}
+			s.deliver(config.ExitDiffers, table, "--dry-run")
+
+			s.deliver(0, table)
+			for _, h := range s.hosts[1:] {
+				s.wantValues(h, values)
+			}
+			s.wantQuiet()
+		}
+	})
 }
 
 func TestBadValueInSeveralBatchesHasOneCanary(t *testing.T) {
