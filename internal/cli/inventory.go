@@ -200,6 +200,10 @@ func checkUnattended(path string, table inventory.Table, plan inventory.Plan, pr
 		return ui.Refusal(api.CodeRefusedByRule, "If the file is whole, end it with a line break, or omit --yes.",
 			"nothing was changed, because %s does not end with a line break, so its last line may be cut off",
 			display.Word(path))
+	case len(plan.Unsure) > 0:
+		return ui.Refusal(api.CodeRefusedByRule, `If a row is for a machine with another name, put that machine's id `+
+			`into a column "id". Otherwise run this command once in a terminal, without --yes.`,
+			"nothing was changed, because %s", describeUnsure(plan))
 	case len(plan.Losses) > 0 && !prune:
 		return ui.Refusal(api.CodeRefusedByRule, "If the file is whole, add --prune.",
 			"nothing was changed, because this would remove %s", ui.List(plan.Losses))

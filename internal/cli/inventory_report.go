@@ -74,7 +74,15 @@ func (r inventoryReport) summary(verb string) (lines []string) {
 	if r.stored.InDoubt {
 		lines = append(lines, "The fleet was recovered, so every machine gets a new answer.")
 	}
+	if len(r.Unsure) > 0 {
+		lines = append(lines, "Values may be lost, because "+describeUnsure(r.Plan)+".")
+	}
 	return append(lines, fmt.Sprintf("This %s %d of %s.", verb, len(r.Edits), ui.Count(r.stored.FleetSize, "machine")))
+}
+
+func describeUnsure(plan inventory.Plan) string {
+	return "a row has no machine since the recovery, and it may belong to a machine that would get no row: " +
+		ui.List(slicesx.Map(plan.Unsure, nameOfMachine))
 }
 
 // printDryRun exits like diff.

@@ -24,6 +24,9 @@ type Plan struct {
 	Lacking []api.MachineRow
 	// Losses says what the plan removes, in phrases such as "the column port". An incomplete file would do the same.
 	Losses []string
+	// Unsure has the machines that get no row after a recovery, although a row without a machine may have been theirs.
+	// They would lose that row's values.
+	Unsure []api.MachineRow
 	// MustStore is set if the fleet needs a command, even without an edit.
 	MustStore bool
 }
@@ -95,6 +98,9 @@ func Compare(t Table, stored Stored, unattended bool) (Plan, error) {
 
 	slices.SortStableFunc(p.Edits, func(a, b Edit) int { return display.CompareNames(a.Machine.Name, b.Machine.Name) })
 	p.Losses = p.findLosses(t, isListed)
+	if stored.InDoubt {
+		p.Unsure = findUnsure(stored, b, isListed)
+	}
 	isIncomplete := stored.First || stored.Unfinished || stored.InDoubt
 	p.MustStore = len(p.Edits)+len(p.DropNames) > 0 || hasNewName || isIncomplete
 	return p, nil
@@ -119,6 +125,22 @@ func (p *Plan) compareNames(t Table, stored Stored, isListed map[string]bool) (h
 	maps.DeleteFunc(isStored, func(name string, _ bool) bool { return isListed[name] })
 	p.DropNames = slices.Sorted(maps.Keys(isStored))
 	return hasNewName
+}
+
+// findUnsure returns Plan.Unsure. A machine with the name of a row is safe, because it gets no answer without that row.
+func findUnsure(stored Stored, b binding, isListed map[string]bool) (unsure []api.MachineRow) {
+	isAwaited := map[string]bool{}
+	for _, m := range stored.Machines {
+		if name := strings.ToLower(m.Name); b.lineOf[m.ID] == nil && isListed[name] {
+			isAwaited[name] = true
+		} else if b.lineOf[m.ID] == nil {
+			unsure = append(unsure, m)
+		}
+	}
+	if !slices.ContainsFunc(b.unbound, func(row api.UnboundRow) bool { return !isAwaited[row.Name] }) {
+		return nil
+	}
+	return unsure
 }
 
 // secondMachine describes a machine that has the name of another machine's row.

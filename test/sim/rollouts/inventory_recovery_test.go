@@ -92,6 +92,23 @@ func TestRecoveryOnALearnerLosesNoValue(t *testing.T) {
 	})
 }
 
+// The recovered fleet does not know which row a renamed machine has had.
+func TestRecoveryOnALearnerLosesNoValueOfARenamedMachine(t *testing.T) {
+	runWithInventory(t, 1, 2, func(s *inventorySite) {
+		birch, renamed := s.hosts[1], s.hosts[2]
+		s.deliver(0, "name,n m02,2")
+		s.rename(renamed, "cedar")
+		s.recoverOn(birch)
+
+		s.Contains(s.deliver(exitRefused, "name,n m02,2", "--prune"), "cedar")
+		s.Contains(s.wantFailure(s.confirmAfter(func() {}, "no", s.inventoryArguments("name,n m02,2")...)), "cedar")
+		s.wantToStayBehind(renamed, "n=2")
+
+		s.deliver(0, "name,id,n m02,"+renamed.ID()+",2")
+		s.wantValuesOnceUpToDate(renamed, "n=2")
+	})
+}
+
 func TestRecoveryOfAFleetWithoutAnInventoryNeedsNone(t *testing.T) {
 	runWithInventory(t, 1, 1, func(s *inventorySite) {
 		alder, birch := s.hosts[0], s.hosts[1]
