@@ -188,6 +188,7 @@ func (s *scenario) replaceLearner() {
 	fresh := s.hosts[len(s.hosts)-1]
 	s.until(patience, func() bool { return s.view.IsMember(fresh.ID(), fresh.Key()) })
 	s.wait(oneOf[time.Duration](s, 2, 20) * time.Second)
+	s.expectMovedRow(old, fresh)
 	replace := s.pacectl("replace", old.ID(), fresh.ID(), "--yes", "--key="+s.key.File)
 	s.until(patience, replace.hasExited)
 	s.Now(func() bool { return !s.view.IsMember(old.ID(), old.Key()) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -105,6 +106,7 @@ func (s *scenario) runHelper(_ context.Context, command process.Command) (proces
 		return process.Result{}, err
 	}
 
+	maps.Copy(answer.Configuration, input.Pace.Row)
 	answer.Configuration["id"] = input.Identity
 	answer.Configuration["labels"] = fmt.Sprint(input.Pace.Labels)
 	s.locked(func() { answer.Configuration["row"] = strconv.Itoa(s.helper.row) })

@@ -24,9 +24,9 @@ import (
 type comparisons map[string]int
 
 // wantAll fails if several scenarios have never compared one of the subjects. A single one may lack a helper or voters.
-func (c comparisons) wantAll(t *testing.T) {
+func (c comparisons) wantAll(t *testing.T, more ...string) {
 	t.Log("compared:", c)
-	for _, subject := range []string{"files", "labels", "secrets", "values", "voters"} {
+	for _, subject := range append(more, "files", "labels", "secrets", "values", "voters") {
 		if c["scenarios"] > 1 && c[subject] == 0 {
 			t.Errorf("no scenario has compared any %s", subject)
 		}
@@ -81,6 +81,7 @@ func (s *scenario) checkTarget(h *host, shown *api.MemberStatus) {
 	m, _ := s.view.Member(h.ID())
 	want := inputs{labels: m.Labels, secrets: s.secretsFor(&m), values: readValues(h.Path("provisioned/current"))}
 	s.checkValues(h, shown, want.values)
+	s.checkRow(h, shown, want.values)
 	push := s.view.Rollout().NewestFor(&m)
 	if push == nil {
 		return
@@ -176,9 +177,12 @@ func (s *scenario) namedAsNewer(kind string) (names []string) {
 
 // checkValues checks that the values on the disk of h are what the helper answers for it.
 func (s *scenario) checkValues(h *host, shown *api.MemberStatus, values map[string]string) {
+	values = maps.Clone(values)
+	delete(values, rowColumn) // checkRow covers that.
+
 	hasHelper := func(voter *host) bool { return s.helper.voters[voter] }
 	if !slices.ContainsFunc(s.voters, hasHelper) {
-		if values != nil && shown.Status == api.Online && s.calmFor(noticeTime, h, s.leader()) && s.leader().IsOK() {
+		if len(values) > 0 && shown.Status == api.Online && s.calmFor(noticeTime, h, s.leader()) && s.leader().IsOK() {
 			s.Fatalf("the status is OK, but %s has the values %v, and no voter has their helper", h.Name, values)
 		}
 		return
@@ -186,7 +190,7 @@ func (s *scenario) checkValues(h *host, shown *api.MemberStatus, values map[stri
 
 	// The leader needs a moment to hear of a new or edited helper. While no voter is chosen, it only warns.
 	isKnown := time.Since(s.helper.editedAt) > noticeTime && s.calmFor(noticeTime, s.voters...)
-	if values == nil && !isKnown {
+	if len(values) == 0 && !isKnown {
 		return
 	}
 

@@ -40,8 +40,9 @@ type scenario struct {
 	edited       map[*host]time.Time // when somebody last edited a file on each host
 	filesChecked map[*host]string    // the id of the last attempt that checkFiles has seen
 
-	ci     *bundletest.Key // is limited to staging; nil if the fleet has none
-	helper randomHelper
+	ci        *bundletest.Key // is limited to staging; nil if the fleet has none
+	helper    randomHelper
+	inventory randomInventory
 
 	unsigned  []string         // the ids of the hosts with a label from before the signing key
 	formerIDs map[*host]string // of the machines that hosts have replaced
@@ -74,7 +75,14 @@ type fault struct {
 	end   func()
 }
 
-func TestRandomRollouts_Race(t *testing.T) {
+func TestRandomRollouts_Race(t *testing.T) { runScenarios(t, func(*scenario) {}) }
+
+func TestRandomRolloutsWithAnInventory(t *testing.T) {
+	runScenarios(t, (*scenario).useInventory, "rows")
+}
+
+// runScenarios calls prepare for each new scenario. subjects are those that only these scenarios compare.
+func runScenarios(t *testing.T, prepare func(*scenario), subjects ...string) {
 	compared := comparisons{}
 	sim.Seeds(t, 2, func(t *testing.T, seed uint64) {
 		sim.Run(t, func(base *sim.Sim) {
@@ -82,6 +90,7 @@ func TestRandomRollouts_Race(t *testing.T) {
 			base.Allow("") // any alert
 			s := newScenario(base, seed)
 			s.compared = compared
+			prepare(s)
 			if seed%4 != 0 && s.random.IntN(3) == 0 {
 				s.labelBeforeTheKey()
 			}
@@ -112,7 +121,7 @@ func TestRandomRollouts_Race(t *testing.T) {
 			compared["scenarios"]++
 		})
 	})
-	compared.wantAll(t)
+	compared.wantAll(t, subjects...)
 }
 
 func newScenario(base *sim.Sim, seed uint64) *scenario {
@@ -247,6 +256,9 @@ func (s *scenario) runRandomSteps() {
 			oneOf(s, s.setRandomSecret, s.setRandomSecret, s.setRandomLabel, s.setRandomLabel,
 				s.rollBackRandom, s.applyRandom, s.pushLimited, s.answerRandom, s.answerRandom,
 				s.runRandom, s.runDuringStop, s.holdRandom)()
+		}
+		if !s.noCommands && s.inventory.isUsed && (step == 1 || s.random.IntN(4) == 0) {
+			s.editInventory()
 		}
 		if !s.noCommands && step == 0 && s.random.IntN(3) == 0 {
 			s.revertOnReadOnlyDisk()

@@ -63,11 +63,14 @@ func (r *record) noteSuccess(state rootState) {
 	good.goodUntil = time.Now()
 }
 
-// inputs names the labels and secrets that the running script sees.
+// inputs names the labels, the secrets and the row's value that the running script sees.
 func (h *host) inputs() []string {
 	names := slices.Collect(maps.Values(h.secrets()))
 	for key, value := range h.variables("PACE_LABEL_") {
 		names = append(names, key+"="+value)
+	}
+	if value := readValues(h.variables("PACE_")["PROVISIONED"])[rowColumn]; value != "" {
+		names = append(names, value)
 	}
 	return names
 }
@@ -419,6 +422,9 @@ func (s *scenario) settle() {
 		leader := s.leader()
 		if s.hasFaults() || !leader.Running() || !leader.Leads() || (fix != nil && !fix.hasExited()) {
 			moved = time.Now()
+			return false
+		}
+		if fix = s.fixInventory(); fix != nil {
 			return false
 		}
 		if fix = s.replaceBadChange(); fix != nil {
