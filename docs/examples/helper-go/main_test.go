@@ -116,6 +116,27 @@ func TestSigns(t *testing.T) {
 	}
 }
 
+func TestPassesTheRowOnAndSignsItsName(t *testing.T) {
+	ca, key := authority(t)
+	in := strings.Replace(input(t, "birch"), `"row":{}`, `"row":{"threads":"24","tls-name":"row.example"}`, 1)
+	var out bytes.Buffer
+	if err := run(strings.NewReader(in), &out, ca, key); err != nil {
+		t.Fatal(err)
+	}
+	var a answer
+	if err := json.Unmarshal(out.Bytes(), &a); err != nil || a.Configuration["threads"] != "24" {
+		t.Fatalf("%v: %s", err, &out)
+	}
+	block, _ := pem.Decode([]byte(a.Certificate))
+	c, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.VerifyHostname("row.example") != nil || c.VerifyHostname("www.example") == nil {
+		t.Errorf("the names are %q, want that of the row instead of the label's", c.DNSNames)
+	}
+}
+
 func TestRefuses(t *testing.T) {
 	ca, key := authority(t)
 	for name, c := range map[string]struct{ in, ca, key, want string }{
