@@ -20,8 +20,8 @@ cd %s
 
 // The pages that the bundles carry. The typo shows only when the service answers a request.
 const (
-	goodPage   = "Welcome to {{.name}}, in the {{.room}}"
-	brokenPage = "Welcome to {{.name}}, in the {{.rooom}}"
+	goodPage   = "Welcome to {{.team}}, in the {{.room}}"
+	brokenPage = "Welcome to {{.team}}, in the {{.rooom}}"
 )
 
 func (d *demo) push() {

@@ -23,6 +23,9 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"pace-node/internal/util/display"
+	"pace-node/internal/util/slicesx"
 )
 
 const (
@@ -112,6 +115,13 @@ func (d *demo) freePort() int {
 
 func (d *demo) path(name string) string { return filepath.Join(d.dir, name) }
 
+// tool returns the path of a program that make has built beside this one.
+func (d *demo) tool(name string) string {
+	self, err := os.Executable()
+	d.ok(err)
+	return filepath.Join(filepath.Dir(self), name)
+}
+
 func (d *demo) write(name, content string, mode os.FileMode) {
 	d.ok(os.MkdirAll(filepath.Dir(d.path(name)), 0o700))
 	d.ok(os.WriteFile(d.path(name), []byte(content), mode))
@@ -156,9 +166,9 @@ func (d *demo) start(machine string, flags ...string) {
 	}
 	defer log.Close()
 
-	prompt(machine, slices.Concat([]string{"pace-node"}, flags, []string{"&"})...)
+	prompt(machine, slices.Concat([]string{"pace-node"}, slicesx.Map(flags, display.Argument), []string{"&"})...)
 	if earlier := d.nodes[machine]; earlier != nil {
-		flags = earlier.cmd.Args[1:]
+		flags = append(flags, earlier.cmd.Args[1:]...)
 	} else {
 		flags = append(flags, d.loopbackFlags(machine)...)
 	}

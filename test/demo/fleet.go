@@ -14,36 +14,18 @@ import (
 	"pace-node/internal/queue"
 )
 
-// helperScript looks up a machine in the file "rooms". It defers a machine that is not listed.
-const helperScript = `#!/bin/sh
-name=$(sed 's/.*"name":"\([a-z]*\)".*/\1/')
-room=$(sed -n "s/^$name //p" rooms)
-if [ -n "$room" ]; then
-  echo '{"configuration": {"name": "'$name'", "room": "'$room'"}}'
-else
-  echo '{"defer": true, "msg": "no room yet"}'
-fi
-`
-
-// withHelper is the flag for each future voter. The fleet uses alder's helper, and the others are spare copies.
-const withHelper = "--provision-helper=./helper.sh"
-
 var (
 	firstThree = []string{"alder", "birch", "cedar"}
 	joiners    = firstThree[1:]
-	rooms      = map[string]string{"alder": "basement", "birch": "lab", "cedar": "library", "dogwood": "office"}
 )
 
 func (d *demo) discover() {
-	d.write("helper.sh", helperScript, 0o755)
-	d.listRooms("alder", "birch", "dogwood")
-
-	d.start("alder", withHelper)
+	d.start("alder")
 	// Fleets that are founded within one second are equally old, and any of them could win.
 	founded := time.Now().Unix()
 	d.await("alder to be the oldest", func() bool { return time.Now().Unix() > founded })
 	for _, name := range joiners {
-		d.start(name, withHelper)
+		d.start(name)
 	}
 
 	for _, name := range joiners {
@@ -97,27 +79,6 @@ func (d *demo) approve(machines ...string) {
 	}
 }
 
-func (d *demo) provision() {
-	prompt("alder", "cat helper.sh rooms")
-	fmt.Print(d.read("helper.sh"), d.read("rooms"))
-	d.awaitQueue("alder", queue.StateConfirmed)
-	d.awaitQueue("birch", queue.StateConfirmed)
-	d.awaitQueue("cedar", queue.StateDeferred)
-	d.show("alder", 0, "queue")
-
-	prompt("alder", "echo cedar", rooms["cedar"], ">> rooms   # and wait for the next try")
-	d.listRooms("alder", "birch", "dogwood", "cedar")
-	d.awaitQueue("cedar", queue.StateConfirmed)
-	d.show("alder", 0, "queue")
-
-	prompt("birch", "cat", valuesFile)
-	fmt.Print(d.read("machines/birch/" + valuesFile))
-	fmt.Printf("On each machine, a small web service fills those values into its page: %s\n", firstPage)
-	d.linkGreeter()
-	d.startServices(firstThree...)
-	d.showPages(firstPage, firstThree...)
-}
-
 func (d *demo) killLeader() {
 	d.show("alder", 0, "promote", "birch", "cedar")
 	for _, name := range joiners {
@@ -135,46 +96,10 @@ func (d *demo) killLeader() {
 	d.show(d.leader, 0, "machines")
 }
 
-func (d *demo) addMachine() {
-	d.start("dogwood")
-	d.approve("dogwood")
-	fmt.Println("The fleet waits up to 10 seconds for the helper on alder, in case alder is only restarting.")
-	d.awaitQueue("dogwood", queue.StateConfirmed)
-	d.show(d.leader, 0, "queue")
-	d.startServices("dogwood")
-	d.showPages(firstPage, "dogwood")
-}
-
-// chooseHelper ends the warning that the stand-in has caused. It chooses alder, so dogwood needs a new answer.
-func (d *demo) chooseHelper() {
-	d.start("alder", withHelper)
-	d.awaitMode("alder", formation.Voter)
-	d.await("the helper on alder", func() bool {
-		helper := query[api.HelperStatus](d, d.leader, "helper")
-		return helper.Voter != nil && helper.HasCopy(helper.Voter.ID)
-	})
-	d.require(query[api.HelperStatus](d, d.leader, "helper").Doubt != "", "the stand-in has caused no warning")
-	d.show(d.leader, 0, "helper")
-
-	fmt.Println("Here all copies read one file. Real voters each have their own, and only you know which is current.")
-	d.show(d.leader, 0, "helper", "alder")
-	d.show(d.leader, 0, "apply", "outdated")
-	d.showHealthy()
-}
-
 // showHealthy waits until the fleet has no warning, and shows that.
 func (d *demo) showHealthy() {
 	d.await("the fleet to be healthy", func() bool { return d.pacectl(d.leader, nil, nil, "status", "--check") == 0 })
 	d.show(d.leader, 0, "status", "--check")
-}
-
-// listRooms writes the file that the helper reads.
-func (d *demo) listRooms(machines ...string) {
-	var list strings.Builder
-	for _, name := range machines {
-		fmt.Fprintln(&list, name, rooms[name])
-	}
-	d.write("rooms", list.String(), 0o644)
 }
 
 func (d *demo) node(name string) api.NodeStatus { return query[api.NodeStatus](d, name, "node") }

@@ -1,5 +1,5 @@
-// Command demo runs four real nodes over loopback. It shows discovery, formation, enrollment and the queue,
-// also across a change of leader, and then bundles. It checks every step, and needs no root.
+// Command demo runs four real nodes over loopback. It shows discovery, formation, enrollment and an inventory,
+// also across a change of leader, and then certificates and bundles. It checks every step, and needs no root.
 // With -check it then exits; otherwise the fleet runs until Ctrl-C.
 package main
 
@@ -48,10 +48,11 @@ func run(ctx context.Context, binary string, check bool) error {
 		{"Discovery: three machines start, hear each other's beacons, and prove their keys", d.discover},
 		{"Formation: each began as a fleet of one, and the newer ones ask to join the oldest", d.form},
 		{"Enrollment: you compare each key, and approve it", d.enroll},
-		{"The queue: the leader asks your helper, and each machine's service gets its own values", d.provision},
+		{"The queue: each machine's service gets its own values, from its row of an inventory", d.provision},
+		{"An edit of the inventory reaches only its machine", d.editRow},
 		{"Voters: with three, the fleet survives the death of its leader", d.killLeader},
-		{"The next leader approves a new machine, and a spare copy of the helper gives it its values", d.addMachine},
-		{"The helper: alder returns, and you choose the copy that is right", d.chooseHelper},
+		{"The next leader approves a new machine, and gives it its row", d.addMachine},
+		{"Certificates: alder returns with a helper, which signs the name in each row", d.signCertificates},
 		{"Bundles: a signed push gives all four services a new page", d.push},
 		{"Bundles: a typo breaks the service on the canary, which gets its last good file back", d.pushBroken},
 		{"Bundles: you fix the typo and push again, and the fleet is healthy", d.pushFixed},
@@ -82,7 +83,7 @@ The fleet runs until Ctrl-C. In another terminal, try:
   export PATH=%s:"$PATH" PACE_STATE_DIR="$PWD/machines/alder/state"
   pacectl status
   pacectl queue
-  pacectl helper
+  sed -i s/attic/lab/ hosts.csv && pacectl inventory hosts.csv
   pacectl show birch
   echo 'Hello from the {{.room}}' > site/page && pacectl push site --key=ops --soak=1s
   ./greeter get "$(cat machines/birch/address)"

@@ -4,22 +4,19 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 )
 
-// This file runs the greeter, a small web service, on each machine. Its page shows the values from the queue.
+// This file runs the greeter, a small web service, on each machine. Its page shows the values of its row.
 
 const (
 	valuesFile = "state/provisioned/current/configuration.json" // in a machine's folder; the node writes it
-	firstPage  = "{{.name}} is in the {{.room}}"
+	firstPage  = "{{.team}} is in the {{.room}}"
 )
 
 // linkGreeter puts the greeter into the demo's folder, where the bundle's check and the user find it.
 func (d *demo) linkGreeter() {
-	self, err := os.Executable()
-	d.ok(err)
-	d.ok(os.Symlink(filepath.Join(filepath.Dir(self), "greeter"), d.path("greeter")))
+	d.ok(os.Symlink(d.tool("greeter"), d.path("greeter")))
 }
 
 // startServices starts the machines' services with firstPage, and waits until they listen.
@@ -48,7 +45,7 @@ func (d *demo) showPages(page string, machines ...string) {
 		answer, err := d.command(d.ctx, name, d.path("greeter"), "get", address).CombinedOutput()
 		fmt.Print(string(answer))
 
-		want := strings.NewReplacer("{{.name}}", name, "{{.room}}", rooms[name]).Replace(page) + "\n"
+		want := strings.NewReplacer("{{.team}}", teams[name], "{{.room}}", rooms[name]).Replace(page) + "\n"
 		d.require(err == nil && string(answer) == want, "the service on %s is broken", name)
 	}
 }
