@@ -29,6 +29,8 @@ var publishedLimits = map[string]string{
 	"A script's output":        "system/process.MaxSlotOutput",
 	"The output of `facts`":    "format/wire.maxScriptFacts maxScriptBytes",
 	"One fact":                 "format/wire.maxFactName maxFactValue",
+	"An [inventory]":           "cli/inventory.MaxFile MaxColumns fleet.MaxMembers",
+	"The values of its":        "fleet.MaxRow cli/inventory.MaxValues",
 	"A secret":                 "format/signed.MaxSecret",
 	"The secrets of":           "executor/secrets.MaxUpdate",
 	"The command of":           "cli.maxCommandLine",
