@@ -36,6 +36,9 @@ func TestNoOrdinaryAccountFindsAPassword(t *testing.T) {
 		findsNothing(t, bystander, "root", pattern, when)
 	}
 
+	giveRows(voter, db)
+	search("after an inventory")
+	look(db, "root", pattern).Contains(mark + "-row").Omits(mark + "-waiting")
 	giveProxyAndHelper(voter)
 	giveToService(db)
 	giveSecret(voter, db)
@@ -53,8 +56,32 @@ func TestNoOrdinaryAccountFindsAPassword(t *testing.T) {
 	db.Run("journalctl -o export -u pace-node").Omits(digest)
 
 	// As a control, the same search finds the passwords where they belong.
-	look(voter, "root", pattern).Contains(mark+"-proxy", mark+"-secret", mark+"-argument", mark+"-stderr")
+	look(voter, "root", pattern).Contains(mark+"-proxy", mark+"-secret", mark+"-argument", mark+"-stderr", mark+"-row")
 	look(db, "root", pattern).Contains(mark+"-secret", mark+"-value", mark+"-file")
+}
+
+// giveRows gives the database a password in its row, and changes it. Another row has no machine.
+// The output goes where a pipeline would keep it, for all to read.
+func giveRows(voter, db *kit.Host) {
+	const inventory = "pacectl inventory /root/hosts.csv --key=/root/ops >>/tmp/pipeline.log 2>&1 "
+	write := func(password string) {
+		voter.Write("/root/hosts.csv", "name,labels.site,login", "host2,oslo,"+password, "host3,oslo,",
+			"absent,oslo,"+mark+"-waiting")
+		voter.Run("chmod 600 /root/hosts.csv")
+	}
+	voter.Run("install -m 644 /dev/null /tmp/pipeline.log")
+
+	write(mark + "-former")
+	voter.Try(inventory + "--yes").Exits(75)
+	write(mark + "-refused,one cell too many")
+	voter.Try(inventory + "--yes").Exits(2)
+	write(mark + "-row")
+	voter.Try(inventory + "--dry-run").Exits(3)
+	voter.Try(inventory + "--dry-run --json").Exits(3)
+	voter.Try(inventory).Exits(2)
+	voter.Try(inventory + "--yes").Exits(75)
+	voter.Run("pacectl apply host2 --dry-run >>/tmp/pipeline.log 2>&1", "rm /root/hosts.csv")
+	db.Run("pacectl values").Contains(mark + "-row")
 }
 
 // giveProxyAndHelper gives the voter a proxy's password, and a helper that has passwords for the database.
@@ -68,6 +95,7 @@ func giveProxyAndHelper(voter *kit.Host) {
 		"install -m 750 -g pace-node /root/helper /usr/local/bin/",
 		"PACE_PROXY=http://voter:"+mark+"-proxy@127.0.0.1:3128 "+
 			"pace-node --install-service --provision-helper=/usr/local/bin/helper")
+	voter.Until("pacectl apply --all")
 	voter.AwaitMachines(3, "provisioning", "provisioned")
 }
 
@@ -128,7 +156,8 @@ for page in api/state api/machines api/machine api/output api/values metrics hea
 	curl -s "http://127.0.0.1:6690/$page?id=host2"
 done
 curl -s http://127.0.0.1:6690/api/machines # The list of all.
-for command in status machines 'show host2' log 'history host2' 'output host2' rollout queue helper node secret; do
+for command in status machines 'show host2' log 'history host2' 'output host2' rollout queue helper node secret \
+	inventory; do
 	pacectl $command --json
 done
 pacectl values

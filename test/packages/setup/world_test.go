@@ -24,7 +24,7 @@ type workstation struct {
 
 func newWorkstation(t *testing.T, h *kit.Host) workstation {
 	w := workstation{h, t}
-	w.Copy("testdata/person", "/usr/local/bin/person")
+	w.Copy(kit.Person, "/usr/local/bin/person")
 	w.Run("dpkg -x "+w.Package(kit.New, "deb")+" /tmp/deb", "useradd -m alice")
 	w.does("install -D /tmp/deb/usr/bin/pace-node .local/bin/pacectl")
 	w.does("mkdir .ssh && ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
@@ -45,7 +45,7 @@ func (w workstation) does(command string) kit.Result {
 	return w.try(command).Exits(0)
 }
 
-// types is like try, but in a terminal. answers has Alice's answer to each question; see testdata/person.
+// types is like try, but in a terminal. answers has Alice's answer to each question; see kit.Person.
 func (w workstation) types(command string, answers map[string]string) kit.Result {
 	w.t.Helper()
 	encoded, err := json.Marshal(answers)
