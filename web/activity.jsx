@@ -58,6 +58,7 @@ function describe({ did, detail = '', subject = '', name, count = 1, machines = 
     case 'role': return <>{who} changed its role: {detail}</>;
     case 'set': return <>Setting changed: <code>{detail}</code></>;
     case 'label': return <>The labels of {who} were changed: <code>{detail}</code></>;
+    case 'rows': return <>{who} got a changed row of the inventory{detail && <>, with <code>{detail}</code></>}</>;
     case 'set-secret': return <>A secret was set: <code>{withNames(detail)}</code></>;
     case 'remove-secret': return <>The secret <code>{detail}</code> was removed</>;
     case 'run': return isDiff(detail) ? null : <>{who} got a run: <code>{detail}</code></>;

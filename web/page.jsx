@@ -87,6 +87,7 @@ function Page() {
             {unknown > 0 && `, ${number(unknown)} unknown`}. {count(fleet.node.voters, 'voter')}
             {fleet.leader && `, led by ${nameOf(fleet.leader)}`}.
             {!fleet.queue && ` ${fleet.helper}`}
+            {fleet.inventory && ` ${fleet.inventory}`}
           </p>
         </div>
         <Session />

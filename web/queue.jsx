@@ -1,4 +1,4 @@
-// Queue: which machines wait for the helper's answer, and why. It follows `pacectl queue`.
+// Queue: which machines wait for their values, and why. It follows `pacectl queue`.
 import { duration, nameOf, number, sentence } from './format.js';
 import { MachineLink, Reason, Section } from './parts.jsx';
 import { store } from './store.js';
@@ -65,13 +65,13 @@ const Group = ({ group: { state, label, colour, count, first } }) => (
 );
 
 export function Queue() {
-  const { queue, helper, paused } = store.fleet;
+  const { queue, helper, answers, paused } = store.fleet;
   if (!queue) return null;
   const groups = states.map((known) => ({ ...known, ...queue.states[known.state] })).filter((group) => group.count);
   return (
     <Section id="queue" title="Queue">
       <div class="card rollout">
-        {helper && <p class="small">{helper}</p>}
+        {(helper || answers) && <p class="small">{helper || answers}</p>}
         {queue.paused && (
           <Reason colour="warn"><strong>{paused ? 'Paused' : 'Stopped'}:</strong> {sentence(queue.paused)}</Reason>
         )}

@@ -20,6 +20,8 @@ type RestorePreview struct {
 	Members int      `json:"machines"`
 	Pushes  []int    `json:"pushes"`  // the numbers of those whose bundle is in the backup
 	Secrets []string `json:"secrets"` // the names of those whose value is in the backup
+	// Rows counts the rows of the inventory whose values are in the backup. It is absent if there is no inventory.
+	Rows *int `json:"rows,omitempty"`
 
 	Gaps       []string `json:"gaps"`       // what the backup lacks, and what to do about it after a restore
 	Incomplete bool     `json:"incomplete"` // its voter lacked a file, so another voter may make a better backup

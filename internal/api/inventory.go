@@ -1,6 +1,11 @@
 package api
 
-import "pace-node/internal/fleet"
+import (
+	"fmt"
+
+	"pace-node/internal/fleet"
+	"pace-node/internal/util/display"
+)
 
 // This file has the documents of the inventory. Rows may hold passwords, so only administrators get rows.
 
@@ -69,6 +74,8 @@ type InventoryStatus struct {
 	Rows int `json:"rows"`
 	// WithoutMachine counts the rows that wait for a machine.
 	WithoutMachine int `json:"without_machine"`
+	// Answers is set if the fleet has no helper, so that each machine's row is its whole answer.
+	Answers bool `json:"answers,omitempty"`
 	// Unfinished is set while an inventory command has stored only a part of its file.
 	Unfinished bool `json:"unfinished,omitempty"`
 	// InDoubt is set from a recovery until the next inventory command. No machine gets new values meanwhile.
@@ -81,9 +88,26 @@ func InventoryStatusOf(v *fleet.View) *InventoryStatus {
 		return nil
 	}
 	return &InventoryStatus{
-		Rows: len(v.Inventory().Names), WithoutMachine: len(v.WaitingRows()),
+		Rows: len(v.Inventory().Names), WithoutMachine: len(v.WaitingRows()), Answers: v.AnswersWithRows(),
 		Unfinished: v.Inventory().Unfinished, InDoubt: v.RowsInDoubt(),
 	}
+}
+
+// Describe returns a sentence that counts the rows.
+func (i *InventoryStatus) Describe() string {
+	text := "The inventory has " + display.Plural(i.Rows, "row", "rows")
+	if i.WithoutMachine > 0 {
+		text += fmt.Sprintf(", %d without a machine", i.WithoutMachine)
+	}
+	return text + "."
+}
+
+// DescribeAnswers returns a sentence if the rows take the place of a helper, and otherwise "". i may be nil.
+func (i *InventoryStatus) DescribeAnswers() string {
+	if i == nil || !i.Answers {
+		return ""
+	}
+	return "The fleet has no helper, so each machine's answer is its row of the inventory."
 }
 
 // Inventory is what "pacectl inventory --json" prints without a file.

@@ -32,10 +32,11 @@ type RecoverySurvey struct {
 	// Their fleet may be the better one to keep.
 	Conflicting []ConflictingMachine `json:"conflicting"`
 
-	// pacectl adds Paused, Recovery and Stopped when the machines have followed.
-	Paused   bool              `json:"paused,omitempty"` // whether the rollout is paused
-	Recovery *RecoveryStatus   `json:"recovery,omitempty"`
-	Stopped  []planner.Verdict `json:"stopped,omitempty"` // the changes that failures have stopped
+	// pacectl adds these four when the machines have followed.
+	Paused      bool              `json:"paused,omitempty"`        // whether the rollout is paused
+	RowsInDoubt bool              `json:"rows_in_doubt,omitempty"` // whether "pacectl inventory" must run again
+	Recovery    *RecoveryStatus   `json:"recovery,omitempty"`
+	Stopped     []planner.Verdict `json:"stopped,omitempty"` // the changes that failures have stopped
 
 	// Confirmations has the confirmations that the machines have saved, beginning with that of the answering machine.
 	// The node passes them on without verifying their signatures.

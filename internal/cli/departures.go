@@ -69,6 +69,7 @@ func stopsLeftBy(f *session.Fleet, m member) (lines []string) {
 func remindAfterRemoval(s *session.Session, f *session.Fleet, removed []member) {
 	noteAll(s, api.WaysBackIn(s.Ctx, s.Send, f.FleetID))
 	remindOfSecrets(s, removed)
+	remindOfAllRows(s, f, removed)
 	remindOfCertificates(s, removed)
 	noteLostHelper(s, f, removed)
 }
@@ -85,6 +86,30 @@ func remindOfSecrets(s *session.Session, removed []member) {
 	if names := session.SecretsOn(all.Secrets, removed); len(names) > 0 {
 		s.UI.Note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
 	}
+}
+
+// remindOfRows names the rows that have ended with their machines.
+func remindOfRows(s *session.Session, removed []member) {
+	if rows := rowsOf(removed); len(rows) > 0 {
+		s.UI.Note("these rows have no machine now: %s. Delete them from your file, unless new machines take their "+
+			"names. If you no longer control a machine's disk, change its row's passwords", ui.List(rows))
+	}
+}
+
+// remindOfAllRows warns if one of the machines was a voter.
+func remindOfAllRows(s *session.Session, f *session.Fleet, gone []member) {
+	if f.Inventory != nil && slices.ContainsFunc(gone, func(m member) bool { return !session.IsLearner(m) }) {
+		s.UI.Note("a voter has stored all rows of the inventory. If you no longer trust it, change their passwords")
+	}
+}
+
+func rowsOf(members []member) (rows []string) {
+	for _, m := range members {
+		if m.Row != "" {
+			rows = append(rows, display.Word(m.Row))
+		}
+	}
+	return rows
 }
 
 // remindOfCertificates says until when the helper's certificates for removed machines stay valid.

@@ -3,6 +3,7 @@ package cli
 // "pacectl helper" shows and chooses the voter whose helper answers for the fleet.
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -68,9 +69,13 @@ func showHelper(s *session.Session) error {
 	if err != nil {
 		return err
 	}
+	f, err := s.Fleet()
+	if err != nil {
+		return err
+	}
 	return s.UI.Print(status, func(t *ui.Text) {
 		if status.Voter == nil && len(status.Copies) == 0 {
-			t.Line("%s", ui.Bold("The fleet has no working helper."))
+			t.Line("%s", ui.Bold(cmp.Or(f.Inventory.DescribeAnswers(), "The fleet has no working helper.")))
 			t.Line("To add one, run on a voter: %s", suggest.Command(suggest.SetHelper))
 			return
 		}

@@ -124,6 +124,9 @@ func showBackup(s *session.Session, file *os.File, passphrase []byte) error {
 		t.Line("  Made      %s, on %s, by version %s",
 			ui.Since(time.Unix(doc.At, 0)), cmp.Or(doc.Name, doc.ID), doc.Version)
 		t.Line("  Machines  %d", doc.Members)
+		if doc.Rows != nil {
+			t.Line("  Rows      %d", *doc.Rows)
+		}
 		t.Line("  Pushes    %s", cmp.Or(strings.Join(pushes, " "), "none"))
 		t.Line("  Secrets   %s", cmp.Or(strings.Join(doc.Secrets, " "), "none"))
 		t.Line("  Voters    %s", cmp.Or(strings.Join(doc.VoterAddresses, " "), "no address"))
@@ -165,9 +168,9 @@ func refuseWorkingFleet(
 
 func confirmRestore(out *ui.Console, backup api.RestorePreview, yes bool) error {
 	name := cmp.Or(backup.Name, backup.ID)
-	machines := ui.Count(backup.Members, "machine")
+	contents := local.DescribeContents(backup.Members, backup.Rows)
 	return out.Confirm(yes, name,
-		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(time.Unix(backup.At, 0)), machines),
+		fmt.Sprintf("This backup of %s was made %s, with %s.", name, ui.Since(time.Unix(backup.At, 0)), contents),
 		"This machine replaces it with a new key, and becomes the fleet's only voter. Later changes are lost.",
 		"If the original machine still runs, stop it first.")
 }

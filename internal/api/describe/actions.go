@@ -21,6 +21,9 @@ const (
 // NowPurpose introduces "pacectl apply --now".
 const NowPurpose = "If it is safe to ignore the ready script"
 
+// RowPurpose introduces "pacectl inventory" for a machine that awaits its row.
+const RowPurpose = "To confirm it, and give it its row"
+
 // Action is something that an operator can do to one machine. The zero Action means that there is none.
 type Action struct {
 	Name    string `json:"name"`
@@ -30,25 +33,24 @@ type Action struct {
 
 // Retry returns the action that ends a machine's failure or wait.
 func Retry(m *api.MemberStatus) Action {
-	askHelper := Action{Apply, "Ask the helper again", "To ask the helper again now"}
 	switch {
 	case startsNoAttempt(m):
 		return Action{}
 	case m.WaitsForHelper():
-		return askHelper
+		return Action{Apply, "Ask the helper again", "To ask the helper again now"}
 	case m.IsDeferred():
 		return Action{ApplyNow, "Ignore the ready script", NowPurpose}
 	case m.Configuration == planner.Failed || m.Configuration == planner.Unhealthy:
 		return Action{Apply, "Try again now", "To try again now"}
 	case m.HelperFails() && m.Configuration != planner.Applying:
-		return askHelper
+		return Action{Apply, "Retry its values", "To retry its values now"}
 	}
 	return Action{}
 }
 
 // NewValues returns the action that replaces a machine's old values. The helper runs despite a local hold.
 func NewValues(m *api.MemberStatus) Action {
-	if m.ValuesOutdated == "" || isHeldByFleet(m) {
+	if m.ValuesOutdated == "" || m.AwaitsRow || isHeldByFleet(m) {
 		return Action{}
 	}
 	return Action{Apply, "Give it new values", "To give it new values"}
@@ -74,7 +76,7 @@ func UseNewName(m *api.MemberStatus) Action {
 func isHeldByFleet(m *api.MemberStatus) bool { return m.Hold != nil && !m.Hold.Local }
 
 func startsNoAttempt(m *api.MemberStatus) bool {
-	return m.Hold != nil || fleet.IsExecutorDown(m.Unhealthy)
+	return m.Hold != nil || m.AwaitsRow || fleet.IsExecutorDown(m.Unhealthy)
 }
 
 // routineActions returns the actions that need no problem as their reason.

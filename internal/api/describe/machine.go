@@ -54,6 +54,10 @@ func findings(m *api.MemberStatus) (found []Finding) {
 		found = append(found, Finding{ID: "cause", Title: title, Text: cause, Action: Retry(m)})
 	}
 
+	if m.AwaitsRow {
+		row := warn("row-awaited", "It awaits its row", "It gets no values until it has that row", Action{})
+		row.Advice = RowPurpose + ": " + suggest.Inventory
+	}
 	if m.Hold != nil {
 		held := warn("held", "Held until it is released", "Held "+Hold(m), Action{Name: Release, Button: "Release"})
 		if m.Hold.LeftMS > 0 {

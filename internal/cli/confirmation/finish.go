@@ -156,11 +156,14 @@ func (c *Confirmer) report(survey *api.RecoverySurvey) error {
 		}
 		if survey.Paused {
 			t.Line("\nIf the old voters had a helper, set it on the new voter before you push.")
-			t.Line("Without it, no machine gets new values or certificates. To check, run: %s",
+			t.Line("A fleet that had one gets no new values or certificates without it. To check, run: %s",
 				s.Hint("pacectl helper"))
 			t.Line("Invites from before the recovery no longer work. Replace them, also in your images.")
 			t.Line("%s", s.Hint("The rollout is paused. Check the machines, secrets and labels. "+
 				"Then run: pacectl rollout resume"))
+		}
+		if survey.RowsInDoubt {
+			t.Line("%s", s.Hint(suggest.RowsAfterRecovery))
 		}
 	})
 

@@ -30,6 +30,7 @@ func awaitReports(s *session.Session, survey *api.RecoverySurvey, absent int) {
 	for began := time.Now(); time.Since(began) < timeout; {
 		if f, err := s.Fleet(); err == nil {
 			survey.Paused = f.Paused()
+			survey.RowsInDoubt = f.Inventory != nil && f.Inventory.InDoubt
 			survey.Recovery = f.Recovery
 			if f.Rollout != nil {
 				survey.Stopped = slicesx.Filter(f.Rollout.Changes, hasFailedItself)

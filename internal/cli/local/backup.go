@@ -101,8 +101,8 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 		return api.Done{}, err
 	}
 
-	machines := ui.Count(view.Len(), "machine")
-	saved := fmt.Sprintf("Saved fleet %s (%s) to %s.", view.FleetID(), machines, quotePath(path))
+	contents := DescribeContents(view.Len(), countRows(view))
+	saved := fmt.Sprintf("Saved fleet %s (%s) to %s.", view.FleetID(), contents, quotePath(path))
 	const keepSafe = "The file contains the fleet's secrets. Store it apart from the voters, and from its passphrase."
 	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
 	if backup.Incomplete {

@@ -24,6 +24,7 @@ import (
 	"pace-node/internal/store"
 	"pace-node/internal/system/durable"
 	"pace-node/internal/util/display"
+	"pace-node/internal/util/suggest"
 )
 
 // CheckedBackup is a backup's file that was read to its end, and can be restored. The file must stay open.
@@ -239,7 +240,7 @@ func (r *Restoration) Preview() api.RestorePreview {
 	old := r.oldVoter()
 	preview := api.RestorePreview{
 		V: api.DocumentVersion, FleetID: r.saved.FleetID(), At: r.backup.At, Version: r.backup.Version,
-		Epoch: r.saved.Epoch() + 1, Members: r.saved.Len(),
+		Epoch: r.saved.Epoch() + 1, Members: r.saved.Len(), Rows: countRows(r.saved),
 		Name: old.Name, ID: old.ID, Labels: old.Labels, Settings: r.settings(),
 		VoterAddresses: append([]string{}, voterAddresses(r.saved)...),
 		Pushes:         []int{}, Secrets: []string{},
@@ -260,6 +261,24 @@ func (r *Restoration) Preview() api.RestorePreview {
 		}
 	}
 	return preview
+}
+
+// countRows counts the rows that have a machine, because the others store no values. It is nil without an inventory.
+func countRows(state *fleet.View) *int {
+	inventory := api.InventoryStatusOf(state)
+	if inventory == nil {
+		return nil
+	}
+	return new(inventory.Rows - inventory.WithoutMachine)
+}
+
+// DescribeContents returns a text such as "3 machines and 2 rows". rows is nil for a fleet without an inventory.
+func DescribeContents(machines int, rows *int) string {
+	text := display.Plural(machines, "machine", "machines")
+	if rows != nil {
+		text += " and " + display.Plural(*rows, "row", "rows")
+	}
+	return text
 }
 
 // sharedAddresses is the range of RFC 6598. Tailscale and carrier-grade NAT use it for private addresses.
@@ -309,14 +328,14 @@ func (r *Restoration) nextSteps() []string {
 	key := r.key.Public().String()
 	address := cmp.Or(strings.Join(voterAddresses(r.saved), " or "), "the old voter's address")
 
-	return []string{
+	steps := []string{
 		"This machine replaces " + cmp.Or(old.Name, old.ID) + " with a new key, and is the fleet's only voter. Next:",
 		"  1. Machines behind NAT look for a voter at " + address + ", and at the names in their invites.",
 		"     Give this machine that address, or point such a name to it.",
 		"     The old voter's service had these settings: " + cmp.Or(display.Arguments("", r.settings()), "none"),
 		"  2. A backup has no trusted keys. If the fleet has a signing key, add it: pacectl trust FILE.pub",
 		"  3. Start pace-node. If the old voter had a helper, set it with --provision-helper.",
-		"     A backup has no helper. Without one, no machine gets new values or certificates.",
+		"     A backup has no helper. A fleet that had one gets no new values or certificates without it.",
 		"  4. On your workstation, run: pacectl recover --confirm=" + key +
 			" --via=THIS-HOST --fleet-id=" + r.saved.FleetID(),
 		"     On a machine that trusts no key, also run: sudo pacectl recover --follow=" + key,
@@ -324,7 +343,11 @@ func (r *Restoration) nextSteps() []string {
 		"  5. Remove the machines that are gone. If you have set a helper, choose it: pacectl helper " +
 			display.Argument(cmp.Or(old.Name, "VOTER")),
 		"     Nothing rolls out until you run: pacectl rollout resume",
-		"  6. Replace your unused invites, and the pins in your images. They name the old key.",
-		"  7. Promote two other machines, and take a new backup.",
 	}
+	if r.saved.HasInventory() {
+		steps = append(steps, "     "+suggest.RowsAfterRecovery)
+	}
+	return append(steps,
+		"  6. Replace your unused invites, and the pins in your images. They name the old key.",
+		"  7. Promote two other machines, and take a new backup.")
 }

@@ -59,6 +59,10 @@ func (b *Backend) measureOverview(s *metrics.Snapshot) {
 	s.Set(metrics.Machines.With(planner.Deferred.String()), float64(summary.Gauges.Deferred))
 	s.Set(metrics.Machines.With(planner.Failed.String()), float64(summary.Gauges.Failed))
 	s.Set(metrics.ProvisionCertificates.With(metrics.ExpiredOffline), float64(summary.ExpiredOffline.Count))
+	if inventory := overview.Inventory; inventory != nil {
+		s.Set(metrics.InventoryRows, float64(inventory.Rows))
+		s.Set(metrics.InventoryRowsWithoutMachine, float64(inventory.WithoutMachine))
+	}
 	if overview.Rollout == nil {
 		return
 	}

@@ -83,7 +83,9 @@ func TestChangesNeedALiveSession(t *testing.T) {
 		time.Sleep(life)
 		call(t, p, signIn, unused, http.StatusUnauthorized)
 		call(t, p, pause, session, http.StatusOK)
-		call(t, p, "POST /api/actions/run-helper", session, http.StatusConflict)
+		for _, operation := range []string{"run-helper", api.GetRows.Name(), api.SetRows.Name(), api.GetValues.Name()} {
+			call(t, p, "POST /api/actions/"+operation, session, http.StatusConflict)
+		}
 		time.Sleep(8 * time.Hour)
 		call(t, p, pause, session, http.StatusUnauthorized)
 		if got := node.forwarded[wire.MethodAdminOp]; got != 1 {

@@ -35,8 +35,8 @@ type queueGroup struct {
 }
 
 // buildQueue returns a queueSummary as JSON, and how long to keep it.
-// It returns null if the fleet has no helper. It also does if the leader has not answered, as on a learner,
-// because only the leader has a queue.
+// It returns null if the fleet has no helper and no inventory. It also does if the leader has not answered,
+// as on a learner, because only the leader has a queue.
 func (p *Page) buildQueue(ctx context.Context) (summary []byte, life time.Duration, err error) {
 	answer, err := p.cfg.Node(ctx, api.ListQueue.With(api.None{}))
 	life = max(time.Second, time.Duration(len(answer))*time.Second/stateRate)

@@ -310,7 +310,7 @@ func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.Config
 			fmt.Errorf("cannot write the configuration: %w; check the free disk space and permissions", err)
 	}
 	// The digest would confirm a guessed password, and on Windows every account can read the log.
-	a.cfg.Logger.Info("Configuration from the helper applied", "event", "configured")
+	a.cfg.Logger.Info("New values stored", "event", "configured")
 	return answer, nil
 }
 

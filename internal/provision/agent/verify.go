@@ -29,12 +29,12 @@ func (a *Agent) Verify(ctx context.Context, digest string) error {
 
 	switch {
 	case err != nil:
-		return fmt.Errorf("the helper's files are damaged, and it waits for a new copy: %w", err)
+		return fmt.Errorf("its values are damaged, and it waits for a new copy: %w", err)
 	case current.FleetID != a.node.View().FleetID():
-		return errors.New("the helper's files are not from this fleet, and it waits for new ones")
+		return errors.New("its values are not from this fleet, and it waits for new ones")
 	case current.Digest != digest:
 		a.awaitRecordOtherThan(ctx, digest)
-		return errors.New("the helper's files are not those that the leader expects. The leader retries by itself")
+		return errors.New("its values are not those that the leader expects. The leader retries by itself")
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (s *Service) HoldHere(_ context.Context, _ api.Sender, request api.HoldRequ
 		text += " An attempt has already started. It will finish, and may reboot or revert."
 	}
 	if self, _ := s.node.View().Member(s.node.ID()); self.Provision.ConfigDigest != "" {
-		text += "\nA local hold does not stop the helper, so a label, a renewal or \"apply\" still brings new values." +
+		text += "\nDespite a local hold, a label, a changed row, a renewal or \"apply\" still brings new values." +
 			"\nTo stop that on all machines, run on a voter: sudo pacectl rollout pause"
 	}
 	return api.Done{V: api.DocumentVersion, Text: text}, nil
