@@ -58,6 +58,7 @@ func (r *Replica) openPort(listener net.Listener, cfg consensus.Config) (*consen
 	cfg.NoSync = manager.Env.NoSync
 	cfg.Failpoint = manager.Env.Failpoint
 	cfg.DiskError = manager.Env.DiskError
+	cfg.OnApply = manager.markingRows(cfg.OnApply)
 
 	raft, err := consensus.Open(r.ctx, cfg)
 	if err != nil {

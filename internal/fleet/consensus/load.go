@@ -110,7 +110,7 @@ func loadLog(cfg *Config, f *fsm, scope replayScope) (err error) {
 func replayLog(cfg *Config, f *fsm, db *raftboltdb.BoltStore, scope replayScope) error {
 	// Raft stores the term of its last vote under this key. GetUint64 panics if the stored value is truncated.
 	// Read the value here, where loadLog turns a panic into an error. Otherwise raft would crash on it later.
-	_, _ = db.GetUint64([]byte("LastVoteTerm"))
+	_, _ = db.GetUint64(keyVoteTerm)
 
 	// No entry may be from a later term than raft's current term. If that term is unreadable, it is 0, so every entry
 	// is refused.

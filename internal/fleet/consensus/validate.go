@@ -58,6 +58,7 @@ type validator struct {
 	snapshots   raft.SnapshotStore
 	log         *limit.Log
 	term, index ceiling
+	forgotten   logEnd // see Forget
 }
 
 func newValidator(f *fsm, snapshots raft.SnapshotStore, term uint64) *validator {
@@ -89,11 +90,17 @@ func (v *validator) check(rpc *raft.RPC) error {
 		}
 		return checkEntries(request)
 	case *raft.RequestPreVoteRequest:
+		if (logEnd{Term: request.LastLogTerm, Index: request.LastLogIndex}).isBefore(v.forgotten) {
+			return blamelessError{errOlderThanForgotten}
+		}
 		return v.term.check("term", request.Term)
 	case *raft.RequestVoteRequest:
 		// Candidate is deprecated, but a hostile voter can still send it.
 		if max(len(request.Addr), len(request.Candidate)) > wire.MaxID { // Raft stores one of them as its vote.
 			return errors.New("the candidate's id is too long")
+		}
+		if (logEnd{Term: request.LastLogTerm, Index: request.LastLogIndex}).isBefore(v.forgotten) {
+			return blamelessError{errOlderThanForgotten}
 		}
 		return v.term.check("term", request.Term)
 	case *raft.InstallSnapshotRequest:

@@ -1,0 +1,62 @@
+package consensus
+
+import (
+	"bytes"
+	"os"
+	"testing"
+	"time"
+)
+
+func (q *testFleet) forgetStore(id string) {
+	q.Helper()
+	q.must(Forget(Config{Dir: q.path(id, ""), FleetID: "office", NoSync: true, Promoting: true}))
+}
+
+func TestForgottenStoreIsFilledAgain(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		leader := q.start("n-a")
+		q.promote(leader, "n-b")
+		former := q.promote(leader, "n-c")
+		q.must(former.raft.Snapshot().Error())
+		q.commits()
+		term := former.Term()
+		q.stop("n-c")
+
+		q.forgetStore("n-c")
+		q.forgetStore("n-c") // as after a crash
+		log, err := os.ReadFile(q.path("n-c", logFile))
+		q.must(err)
+		if _, err := os.Stat(q.path("n-c", snapshotsDir)); err == nil || bytes.Contains(log, change.Encode()) {
+			t.Fatal("the store still has the fleet's state")
+		}
+
+		if got := q.start("n-c", promoting).Term(); got != term {
+			t.Fatalf("the term is %d, want %d", got, term)
+		}
+		q.commits()
+		q.stop("n-a")
+		q.commits() // That needs the vote of n-c.
+	})
+}
+
+func TestForgottenStoreElectsNoVoterThatLacksItsEntries(t *testing.T) {
+	simulate(t, func(q *testFleet) {
+		leader := q.start("n-a")
+		q.promote(leader, "n-b")
+		q.promote(leader, "n-c")
+		q.stop("n-b")
+		q.commits()
+		q.stop("n-a")
+		q.stop("n-c")
+		q.forgetStore("n-c")
+
+		behind := q.start("n-b")
+		q.start("n-c", promoting)
+		time.Sleep(5 * ElectionTime)
+		if behind.IsLeader() {
+			t.Fatal("a voter leads without a committed entry")
+		}
+		q.start("n-a")
+		q.commits()
+	})
+}
