@@ -21,6 +21,7 @@ func TestHelperInPowerShell(t *testing.T) {
 
 	for name, c := range map[string]struct{ script, stdout, stderr string }{
 		"the example":    {script: string(example), stdout: "ntp.Köln.example.com"},
+		"its row":        {script: string(example), stdout: `"threads": "24"`},
 		"$input":         {script: "($input | ConvertFrom-Json).pace.labels.site", stdout: "Köln"},
 		"parameter":      {script: "[CmdletBinding()] param($Other, $Name); $Name", stdout: "ann's $x"},
 		"failing cmdlet": {script: "Get-Item missing.txt; '{}'", stderr: "missing.txt"},
@@ -36,7 +37,7 @@ func TestHelperInPowerShell(t *testing.T) {
 			cmd := exec.Command(argv[0], argv[1:]...)
 			cmd.Env = append(os.Environ(), "HOME="+folder,
 				"POWERSHELL_TELEMETRY_OPTOUT=1", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1")
-			cmd.Stdin = strings.NewReader(`{"pace":{"labels":{"site":"Köln"}}}`)
+			cmd.Stdin = strings.NewReader(`{"pace":{"labels":{"site":"Köln"},"row":{"threads":"24"}}}`)
 			var stderr strings.Builder
 			cmd.Stderr = &stderr
 			stdout, err := cmd.Output()

@@ -10,8 +10,8 @@ import (
 func TestServiceServesTheCertificateThatItsRowNames(t *testing.T) {
 	r := deliverFirstInventory(t)
 	request := func(name string) string {
-		return fmt.Sprintf("curl -sS --fail --cacert /home/reader/tls/server/trusted.pem --connect-to ::10.79.0.%d:8443 "+
-			"https://%s", r.Birch.Number, name)
+		return "curl -sS --fail --cacert /home/reader/tls/server/trusted.pem " +
+			fmt.Sprintf("--connect-to ::10.79.0.%d:8443 https://%s", r.Birch.Number, name)
 	}
 
 	r.Follow("README.md", "make-ca")
