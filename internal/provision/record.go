@@ -139,14 +139,14 @@ func (l *leader) wantedRecord(seen string) (wanted fleet.Helper, differs bool) {
 	return fleet.Helper{Vacancy: fleet.HelperLost}, isLost
 }
 
-// noteForgottenValues remembers if a machine has values that a recovery has forgotten, as with a backup from before
-// the fleet's first helper. It reports whether that is news.
+// noteForgottenValues remembers if a machine has a helper's values that a recovery has forgotten, as with a backup
+// from before the fleet's first helper. It reports whether that is news.
 func (s *Service) noteForgottenValues(id string, status wire.QueryAnswer) (isNew bool) {
 	view := s.node.View()
 	m, _ := view.Member(id)
 	hasValues := status.ConfigDigest != "" && !status.Wants && !status.Exempt // Wants rules out another fleet's.
-	hasValues = hasValues && !status.WithInventory                            // Those need no helper; see noteLostInventory.
-	if !view.Recovered() || !hasValues || m.Provision.ConfigDigest != "" || s.hasForgottenValues(view) {
+	isForgotten := m.Provision.ConfigDigest == "" || view.RowsInDoubt()       // The state may have only its row.
+	if !view.Recovered() || !hasValues || status.OnlyRow || !isForgotten || s.hasForgottenValues(view) {
 		return false
 	}
 	s.forgottenIn.Store(new(view.Recovery()))

@@ -27,6 +27,7 @@ type QueryAnswer struct {
 	ClockMS      int64  `json:"clock_ms,omitempty"`      // its time in Unix milliseconds; 0 in a startup event
 	// WithInventory is ConfigureBody.WithInventory of its configuration, if that is from this fleet.
 	WithInventory bool `json:"with_inventory,omitempty"`
+	OnlyRow       bool `json:"only_row,omitempty"` // likewise
 
 	// Lease is a random token that the leader must send with each step. The machine chooses a new one at each start,
 	// with each configuration, and when it changes its fleet or its fleet is recovered. A delayed request then has an
@@ -77,6 +78,7 @@ type ConfigureBody struct {
 	ServerClaims   json.RawMessage     `json:"server_claims,omitempty"`  // an object
 	Files          map[string]WorkFile `json:"files,omitempty"`          // by relative path, parts joined by "/"
 	WithInventory  bool                `json:"with_inventory,omitempty"` // the fleet has an inventory
+	OnlyRow        bool                `json:"only_row,omitempty"`       // the answer is not from a helper
 	DryRun         bool                `json:"dry_run,omitempty"`        // validate only
 }
 

@@ -122,7 +122,7 @@ func (a *Agent) Status() wire.QueryAnswer {
 	isOurs := a.current.FleetID == fleetID
 	status := wire.QueryAnswer{
 		Component: a.cfg.Component, BootID: a.bootID, Busy: a.writing, HasCA: isOurs && a.current.has(caFile),
-		WithInventory: isOurs && a.current.WithInventory,
+		WithInventory: isOurs && a.current.WithInventory, OnlyRow: isOurs && a.current.OnlyRow,
 	}
 	if a.damage == nil {
 		status.ConfigDigest = a.current.Digest
@@ -298,6 +298,7 @@ func (a *Agent) configure(ctx context.Context, fleetID string, body *wire.Config
 
 	next := newManifest(fleetID, files)
 	next.WithInventory = body.WithInventory
+	next.OnlyRow = body.OnlyRow
 	changes := a.changes(next, files)
 	answer := wire.ConfigureAnswer{Digest: next.Digest, Same: isSame(changes)}
 	if body.DryRun {

@@ -42,6 +42,7 @@ type manifest struct {
 	Files   []manifestEntry `json:"files"`
 
 	WithInventory bool `json:"with_inventory,omitempty"` // see wire.ConfigureBody
+	OnlyRow       bool `json:"only_row,omitempty"`       // likewise
 }
 
 type manifestEntry struct {

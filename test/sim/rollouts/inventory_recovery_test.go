@@ -121,3 +121,50 @@ func TestRecoveryOfAFleetWithoutAnInventoryNeedsNone(t *testing.T) {
 		s.Equal(len(s.problemsOf(conditions.InventoryIncomplete)), 0)
 	})
 }
+
+func TestBackupFromBeforeTheInventoryLosesNoValue(t *testing.T) {
+	inventoryWithAndWithoutBundle(t, 1, 1, func(s *inventorySite) {
+		birch := s.hosts[1]
+		backup := s.hosts[0].Backup()
+		s.deliver(0, "name,n m01,1")
+
+		s.restore(backup, birch)
+		s.resume()
+		s.wantWarning(conditions.InventoryIncomplete)
+		s.until(patience, s.pacectl("apply", birch.Name).hasExited)
+		s.wantValues(birch, "n=1")
+		s.deliver(0, "name,n m01,2")
+		s.wantValues(birch, "n=2")
+	})
+}
+
+func TestRowsDoNotReplaceTheValuesOfAHelperThatARecoveryHasLost(t *testing.T) {
+	const table = "name,labels.role,n m02,db,1"
+	for name, loseHelper := range map[string]func(s *inventorySite, beforeHelper *sim.Backup){
+		"on a learner": func(s *inventorySite, _ *sim.Backup) { s.recoverOn(s.hosts[1]) },
+		"from an earlier backup": func(s *inventorySite, backup *sim.Backup) {
+			s.restart(s.hosts[0])
+			s.restore(backup, s.hosts[1:]...)
+			s.resume()
+		},
+	} {
+		sim.Sub(t, name, func(base *sim.Sim) {
+			s := newInventorySite(newSite(base, 1, 2))
+			cedar := s.hosts[2]
+			s.deliver(0, table)
+			backup := s.hosts[0].Backup()
+			s.giveRowHelper(s.hosts[0], 0)
+			s.ctl("apply", "--all")
+
+			loseHelper(s, backup)
+			s.until(patience, s.startInventory(table).hasExited)
+			s.wantToStayBehind(cedar, "got=1")
+			s.Equal(s.isOK(), false)
+
+			s.giveRowHelper(s.hosts[0], 0) // control
+			s.ctl("helper", s.hosts[0].Name)
+			s.deliver(0, "name,labels.role,n m02,db,2")
+			s.wantValues(cedar, "got=2")
+		})
+	}
+}
