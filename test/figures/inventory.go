@@ -75,7 +75,11 @@ func inventoryGrowth(name string, usual int, shape func(size int) (rows, columns
 		changes("one", func() { file.edits++ }),
 		changes("all", func() { file.version++ }),
 		labels,
-		reads("json", "inventory --json"),
+		step{row: "json", repeats: repeats, do: func(f *fleetMeter) { // No exit status above shows what is stored.
+			if stored := strings.Count(f.send("inventory --json"), `"tier":"pc-`); stored != len(file.names) {
+				f.r.Fatalf("%d of %d rows have their label", stored, len(file.names))
+			}
+		}},
 	)
 }
 
