@@ -73,7 +73,8 @@ func bind(t Table, stored Stored, unattended bool) (binding, error) {
 	for i := range t.Lines {
 		line := &t.Lines[i]
 		m := holders[line.Name]
-		if line.ID != "" && byID[line.ID] == nil && m != nil { // A typo must not take the row from its machine.
+		// A typo must not take the row from its machine. The machine of a settled line is not in stored.
+		if isUnsettled[line] && line.ID != "" && byID[line.ID] == nil && m != nil {
 			return b, fmt.Errorf("line %d: no machine has that id, and the row now belongs to %s",
 				line.Number, display.Word(m.ID))
 		} else if line.ID != "" {

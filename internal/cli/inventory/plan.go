@@ -212,7 +212,8 @@ func (p *Plan) findLosses(t Table, isListed map[string]bool) (losses []string) {
 	for _, edit := range p.Edits {
 		machine := display.Word(edit.Machine.Name)
 		if !edit.Line.Exists() {
-			if isListed[edit.Machine.Row.Name] { // An id moves it to another machine.
+			// An id moves a listed row to another machine. Only a hacked voter reports labels of a row without a name.
+			if name := edit.Machine.Row.Name; isListed[name] || (name == "" && edit.Relabels()) {
 				losses = append(losses, "the row of "+machine)
 			}
 			continue

@@ -109,6 +109,24 @@ func TestFileThatWouldTakeARowByMistakeIsRefused(t *testing.T) {
 	}
 }
 
+func TestInterruptedMoveOfARowIsFinished(t *testing.T) {
+	var stored Stored // The machine b has the line already, so the leader leaves it out.
+	stored.Machines = []api.MachineRow{{ID: "a", Name: "old", Row: fleet.Row{Name: "vault"}}}
+	plan := compare(t, parse(t, "name,id\nvault,b\n"), stored, true)
+	if len(plan.Edits) != 1 || plan.Edits[0].Machine.ID != "a" || plan.Edits[0].Line.Exists() {
+		t.Errorf("the old machine does not lose the row: %+v", plan.Edits)
+	}
+}
+
+func TestRemovedLabelOfARowWithoutANameIsALoss(t *testing.T) {
+	table := parse(t, "name,labels.role\nbirch,web\n")
+	labels := texts{"role": "db"}
+	forged := api.MachineRow{ID: "a", Name: "vault", Labels: labels, Row: fleet.Row{Labels: labels}}
+	if plan := compare(t, table, everything(table, forged), true); len(plan.Losses) == 0 {
+		t.Errorf("--yes would sign these edits without --prune: %+v", plan.Edits)
+	}
+}
+
 func TestOnlyTheStoredRowsLabelsAreRemoved(t *testing.T) {
 	birch := api.MachineRow{
 		ID: "a", Name: "birch", Labels: texts{"role": "from-invite", "rack": "7", "env": "by-hand"},
