@@ -58,7 +58,7 @@ func printInventory(s *session.Session, t *ui.Text, doc *api.Inventory, names ma
 	}
 
 	if doc.InDoubt {
-		t.Line("%s", ui.Yellow("The fleet was recovered, so rows may be old or missing."))
+		t.Line("%s", ui.Yellow("The fleet may have lost changes, as in a recovery, so rows may be old or missing."))
 	} else if doc.Unfinished {
 		t.Line("%s", ui.Yellow("The last inventory command has stored only a part of its file."))
 	}

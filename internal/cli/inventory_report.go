@@ -72,7 +72,7 @@ func (r inventoryReport) describe(cell inventory.Cell) string {
 // summary returns the sentences that end the changes. verb is "changes" or "would change".
 func (r inventoryReport) summary(verb string) (lines []string) {
 	if r.stored.InDoubt {
-		lines = append(lines, "The fleet was recovered, so every machine gets a new answer.")
+		lines = append(lines, "The fleet may have lost changes, so every machine gets a new answer.")
 	}
 	if len(r.Unsure) > 0 {
 		lines = append(lines, "Values may be lost, because "+describeUnsure(r.Plan)+".")
@@ -81,7 +81,7 @@ func (r inventoryReport) summary(verb string) (lines []string) {
 }
 
 func describeUnsure(plan inventory.Plan) string {
-	return "a row has no machine since the recovery, and it may belong to a machine that would get no row: " +
+	return "a row has no machine now, and it may have belonged to a machine that would get no row: " +
 		ui.List(slicesx.Map(plan.Unsure, nameOfMachine))
 }
 

@@ -18,9 +18,9 @@ const MaxRows = MaxMembers
 // Inventory is what voters hold of the inventory, besides the members' rows.
 type Inventory struct {
 	Changed    uint64 `json:"changed,omitempty"`    // the revision of the last batch, which shows a second writer
-	Completed  uint64 `json:"completed,omitempty"`  // the revision at which an inventory command last ended
+	Completed  bool   `json:"completed,omitempty"`  // an inventory command has ended
 	Unfinished bool   `json:"unfinished,omitempty"` // a command has sent some of its batches, but not the last
-	Lost       bool   `json:"lost,omitempty"`       // the only voter has lost changes since Completed; see PausedByLoss
+	InDoubt    bool   `json:"in_doubt,omitempty"`   // see View.RowsInDoubt
 	// Delivering is set by the first batch that has rows, or ends a command. A command sends all its names before that.
 	Delivering bool `json:"delivering,omitempty"`
 	// Names has the name of every row, sorted. It stays when the row ends with its machine.
@@ -37,13 +37,11 @@ func (v *View) Inventory() Inventory { return v.data.Inventory }
 func (v *View) CanStoreRows() bool { return v.WriteFormat() >= inventoryFormat }
 
 // IsFirstInventory reports whether the next inventory command is the fleet's first, or finishes that one.
-func (v *View) IsFirstInventory() bool { return v.Inventory().Completed == 0 && !v.RowsInDoubt() }
+func (v *View) IsFirstInventory() bool { return !v.Inventory().Completed && !v.RowsInDoubt() }
 
 // RowsInDoubt reports whether a recovery or a loss of changes may have lost rows or brought back old ones, and no
 // inventory command has completed since.
-func (v *View) RowsInDoubt() bool {
-	return v.HasInventory() && (v.Inventory().Lost || v.Recovery().Predates(v.Inventory().Completed))
-}
+func (v *View) RowsInDoubt() bool { return v.Inventory().InDoubt }
 
 // AnswersWithRows reports whether each machine's row is its whole answer, because the fleet records no helper.
 func (v *View) AnswersWithRows() bool {
@@ -141,8 +139,8 @@ func (c SetRows) apply(tx *transaction) *refusal {
 		inventory.Unfinished = true
 	} else if c.Part == LastRows {
 		inventory.Unfinished = false
-		inventory.Lost = false
-		inventory.Completed = tx.Revision()
+		inventory.InDoubt = false
+		inventory.Completed = true
 	}
 	tx.result.Changed |= ChangedProgress | ChangedOther
 	return nil

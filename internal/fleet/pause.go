@@ -74,7 +74,7 @@ func (tx *transaction) resume() {
 func (tx *transaction) noteLoss(witnesses []string) {
 	if tx.FormatInUse() >= fieldsFormat {
 		tx.data.Pause.Reason = PausedByLoss
-		tx.data.Inventory.Lost = tx.HasInventory()
+		tx.data.Inventory.InDoubt = tx.HasInventory()
 		tx.data.Witnesses = tx.membersAmong(slices.Concat(tx.data.Witnesses, witnesses))
 	}
 }

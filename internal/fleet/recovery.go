@@ -75,6 +75,7 @@ func (c Recover) edit(tx *transaction, m *Member) *refusal {
 
 	// Removed machines, old secrets and old labels may be back. So nothing rolls out until an operator has looked.
 	tx.pause(PausedByRecovery)
+	tx.data.Inventory.InDoubt = tx.HasInventory()
 
 	tx.audit(ActionRecover, m.ID, "")
 	return checkText("recovery id", c.RecoveryID, wire.MaxRecoveryID)

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	whyRowsInDoubt = "the recovery may have lost rows of the inventory, or brought back old ones"
+	whyRowsInDoubt = "the fleet may have lost changes, so rows of the inventory may be old or missing"
 	rowsAdvice     = "With the current file, run: " + suggest.Inventory
 )
 

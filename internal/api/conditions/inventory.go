@@ -14,7 +14,7 @@ func (a *assessment) addInventory() {
 	switch waiting := a.Summary.AwaitingRow; {
 	case a.Inventory == nil:
 	case a.Inventory.InDoubt:
-		warn(InventoryIncomplete, "The recovery may have lost rows of the inventory, or brought back old ones. "+
+		warn(InventoryIncomplete, "The fleet may have lost changes, as in a recovery, so rows may be old or missing. "+
 			"No machine gets new values or certificates until you deliver the current file")
 	case a.Inventory.Unfinished:
 		warn(InventoryIncomplete, "An inventory command has stored only a part of its file. "+
