@@ -74,8 +74,6 @@ func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	member, _ := l.node.View().Member(request.ID)
-	l.noteHeldRow(&member)
 	if !l.needs(request.ID, status) {
 		return
 	}
@@ -83,6 +81,7 @@ func (l *leader) found(request queue.Request, status wire.QueryAnswer) {
 		l.refused(request.ID, queue.Paused)
 		return
 	}
+	member, _ := l.node.View().Member(request.ID)
 	// This is the revision of the latest change, such as a new label, that needs a new answer from the helper.
 	request.HelperRevision = member.HelperRevision()
 	request.BootID = status.BootID

@@ -76,20 +76,3 @@ func (s *Service) DescribeInventory() *api.InventoryStatus {
 	}
 	return nil
 }
-
-// noteHeldRow remembers a machine whose row waits for its release. The caller holds l.mu.
-func (l *leader) noteHeldRow(m *fleet.Member) {
-	if m.RowAwaitsRelease() {
-		l.heldRows[m.ID] = true
-	}
-}
-
-// queueReleased queues the machines whose rows no longer wait for a release. The caller holds l.mu.
-func (l *leader) queueReleased() {
-	for id := range l.heldRows {
-		if m, _ := l.node.View().Member(id); !m.RowAwaitsRelease() {
-			delete(l.heldRows, id)
-			l.queueIfOutdated(&m)
-		}
-	}
-}

@@ -45,6 +45,7 @@ func (s *Service) Release(ctx context.Context, from api.Sender, request api.Hold
 	}
 	// SetHold without a hold releases the machine.
 	release := fleet.NewCommand(fleet.SetHold{ID: request.ID}, from.Key.String(), time.Now().Unix())
+	defer s.cfg.Released(request.ID)
 	return s.change(ctx, name+" is released."+obstacle, release)
 }
 
@@ -80,6 +81,9 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 	for _, command := range commands {
 		if err := l.node.Propose(ctx, command); err != nil {
 			return true, err
+		}
+		if release, ok := command.Payload.(fleet.SetHold); ok {
+			l.cfg.Released(release.ID)
 		}
 	}
 	return willEnd, nil

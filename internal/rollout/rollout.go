@@ -80,6 +80,8 @@ type Config struct {
 	Board      *conditions.Board
 	Logger     *slog.Logger
 	SecretsDir string // where a voter keeps the secrets' values; created on first use
+	// Released is called after the fleet's hold on a machine has ended, because the machine's row may have waited.
+	Released func(id string)
 }
 
 // Service is a voter's part in rollouts. It is safe for concurrent use.
