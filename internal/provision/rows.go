@@ -6,6 +6,7 @@ package provision
 import (
 	"errors"
 	"maps"
+	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
@@ -46,8 +47,10 @@ func (j *activeJob) addRow(answer sourcedAnswer) {
 
 // whyRowIsUnknown returns why the machine must get no answer before the next inventory command, or "".
 func (j *activeJob) whyRowIsUnknown() string {
+	// A certificate that was signed without a row needs none for its renewal.
+	onlyRenews := j.view.NextRenewal(&j.member).IsDue(time.Now().Unix()) && !j.needsNewAnswer()
 	switch {
-	case j.view.AwaitsRow(&j.member):
+	case j.view.AwaitsRow(&j.member) && !onlyRenews:
 		return queue.WhyAwaitsRow
 	case j.status.WithInventory && !j.view.HasInventory():
 		return "its values are from an inventory that the fleet has lost. " + rowsAdvice

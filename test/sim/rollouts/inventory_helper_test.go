@@ -99,6 +99,19 @@ func TestHelperThatComesAfterTheRowsWaitsForApply(t *testing.T) {
 	})
 }
 
+func TestMachineThatAwaitsARowStillGetsRenewals(t *testing.T) {
+	runWithInventory(t, 1, 2, func(s *inventorySite) {
+		cedar := s.hosts[2]
+		s.giveRowHelper(s.hosts[0], time.Hour)
+		s.deliver(0, "name,n m01,1")
+		s.deliver(exitDeferred, "name,n m01,1 m02,2") // Only a person can confirm cedar.
+		certificate := s.stored(cedar)
+
+		s.until(time.Hour, func() bool { return !s.stored(cedar).Equal(certificate) })
+		s.wantValues(cedar, "got=")
+	})
+}
+
 func TestRowsDeleteNoCertificateOfARemovedHelper(t *testing.T) {
 	runWithInventory(t, 1, 1, func(s *inventorySite) {
 		s.Allow("provisioning-paused")
