@@ -214,6 +214,17 @@ func TestHeldAndOfflineMachinesFollowUnderAnotherLeader(t *testing.T) {
 	})
 }
 
+func TestRowFollowsAtOnceWhenAHoldsTimeIsUp(t *testing.T) {
+	runWithInventory(t, 1, 1, func(s *inventorySite) {
+		held := s.hosts[1]
+		s.deliver(0, "name,n m01,1")
+		s.ctl("hold", held.Name, "--for=1m")
+		s.deliver(exitDeferred, "name,n m01,2")
+		s.wantValues(held, "n=1")
+		s.until(time.Minute+5*time.Second, func() bool { return held.values() == "n=2" })
+	})
+}
+
 func TestRowReachesOnlyItsMachineAndTheVoters(t *testing.T) {
 	runWithInventory(t, 1, 2, func(s *inventorySite) {
 		const password = "correct-horse-battery"
