@@ -60,9 +60,9 @@ func (j *activeJob) whyRowIsUnknown() string {
 
 // noteLostInventory remembers if a machine has values from an inventory that this voter lacks, as with a backup from
 // before the first one. The machine may lie, so that only causes a warning, and keeps its own values as they are.
-func (s *Service) noteLostInventory(status wire.QueryAnswer) {
+func (s *Service) noteLostInventory(id string, status wire.QueryAnswer) {
 	if view := s.node.View(); status.WithInventory && !view.HasInventory() {
-		s.lostInventoryOf.Store(new(view.FleetID()))
+		s.lostInventoryOf.Store(id, view.FleetID())
 	}
 }
 
@@ -72,10 +72,13 @@ func (s *Service) DescribeInventory() *api.InventoryStatus {
 	if view.HasInventory() {
 		return api.InventoryStatusOf(view)
 	}
-	id := s.lostInventoryOf.Load()
-	isClaimed := id != nil && *id == view.FleetID()
-	if isClaimed && (view.Recovered() || len(view.Witnesses()) > 0) {
-		return &api.InventoryStatus{InDoubt: true}
+	if !view.Recovered() && len(view.Witnesses()) == 0 {
+		return nil
+	}
+	for id, fleetID := range s.lostInventoryOf.Range {
+		if _, isMember := view.Member(id.(string)); isMember && fleetID == view.FleetID() {
+			return &api.InventoryStatus{InDoubt: true}
+		}
 	}
 	return nil
 }
