@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/cli/ui"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/formation"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/bounded"
@@ -85,7 +86,7 @@ func setInventory(s *session.Session, path string, options inventoryOptions) err
 		return report.printDryRun(s)
 	}
 	question := planner.Question{
-		Apply: 1 + rand.Uint64N(fleet.MaxChangeNumber), ApplyName: fleet.RowsChangeName,
+		Apply: 1 + rand.Uint64N(fleet.MaxChangeNumber), ApplyName: terms.RowsChangeName,
 		RowsSince: stored.Revision + 1, Revision: stored.Revision,
 	}
 	if !plan.MustStore { // Send nothing, so that a stopped change stays stopped.

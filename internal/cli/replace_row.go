@@ -10,6 +10,7 @@ import (
 	"pace-node/internal/cli/signing"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/planner"
 	"pace-node/internal/util/display"
 )
@@ -50,7 +51,7 @@ func moveRow(
 	}
 
 	question := planner.Question{
-		Apply: request.Command, ApplyName: fleet.RowsChangeName, RowsSince: done.Revision,
+		Apply: request.Command, ApplyName: terms.RowsChangeName, RowsSince: done.Revision,
 		Machines: []string{r.new.ID}, Revision: done.Revision,
 	}
 	sentence := f.Name(r.new) + " has the labels, and the row " + display.Word(r.row.Name) + "."

@@ -153,6 +153,8 @@ func (h history) describeAttempt(s state, carried []terms.Change) messages.Entry
 		case change.Kind == terms.OfLabel && matchesOwnLabel && labelSigner != "":
 			// Without a signer, this machine has no proof that the label was ever set or removed.
 			add("removed label "+change.Name, labelSigner)
+		case change.Kind == terms.OfApply && change.Name == terms.RowsChangeName:
+			add("pacectl inventory", "")
 		case change.Kind == terms.OfApply:
 			add("pacectl apply", "")
 		case change.Kind == terms.OfUpgrade:

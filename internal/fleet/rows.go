@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"pace-node/internal/format/terms"
 )
 
 // This file has one machine's row of the inventory. Only voters hold rows. inventory.go has the command that sets them.
@@ -110,12 +112,9 @@ func (m *Member) LacksRow() bool {
 	return m.hasOldRow() || deployment.Lacks(OfApply) || isUnhealthyWithIt
 }
 
-// RowsChangeName is the Change.Name of an inventory command. No apply command has it.
-const RowsChangeName = "inventory"
-
 // RowsChange returns the change of the inventory command with this number.
 func RowsChange(number uint64) Change {
-	return Change{Kind: OfApply, Number: number, Name: RowsChangeName}
+	return Change{Kind: OfApply, Number: number, Name: terms.RowsChangeName}
 }
 
 // BringsRows reports whether c is the change of an inventory command.

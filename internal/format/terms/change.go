@@ -30,5 +30,8 @@ type Change struct {
 	Value string `json:"value,omitempty"` // a label's value, or "" for its removal; an upgrade's version
 }
 
+// RowsChangeName is the Change.Name of an inventory command, whose kind is OfApply. No apply command has it.
+const RowsChangeName = "inventory"
+
 // FileAction is what a push does to one path. Package ledger has the values.
 type FileAction string
