@@ -37,7 +37,7 @@ func inventoryCmd(s *session.Session) *cobra.Command {
 		Use:   "inventory [FILE]",
 		Short: "Give each machine its row of a CSV file",
 		Long: "Show what a CSV file changes on which machine, ask, and deliver the rows. FILE may be - for stdin.\n" +
-			"The first heading is name. A column labels.KEY assigns a label, and the other cells are private values.\n" +
+			"The first heading is name. A column labels.KEY assigns a label, and other cells are private values.\n" +
 			"The file is the whole inventory, so what it lacks is removed. Without a file, list the stored rows.\n\n" +
 			"The exit status is that of push. It is also 75 if a row has no machine.\n" +
 			"With --dry-run, it is 3 if anything differs.",

@@ -34,7 +34,9 @@ func listInventory(s *session.Session) error {
 		}
 	}
 	for _, name := range page.Waiting {
-		doc.Rows = append(doc.Rows, api.InventoryRow{Name: name, Labels: map[string]string{}, Values: map[string]string{}})
+		doc.Rows = append(doc.Rows, api.InventoryRow{
+			Name: name, Labels: map[string]string{}, Values: map[string]string{},
+		})
 	}
 	slices.SortFunc(doc.Rows, func(a, b api.InventoryRow) int { return display.CompareNames(a.Name, b.Name) })
 	return s.UI.Print(doc, func(t *ui.Text) { printInventory(s, t, doc, names) })
@@ -48,7 +50,8 @@ func printInventory(s *session.Session, t *ui.Text, doc *api.Inventory, names ma
 			machine = ui.Plain(names[row.Machine.ID])
 		}
 		labels := strings.Join(fleet.LabelWords(row.Labels), " ")
-		rows = append(rows, []ui.Styled{ui.Plain(row.Name), machine, ui.Plain(fmt.Sprint(len(row.Values))), ui.Plain(labels)})
+		values := fmt.Sprint(len(row.Values))
+		rows = append(rows, []ui.Styled{ui.Plain(row.Name), machine, ui.Plain(values), ui.Plain(labels)})
 	}
 	if len(rows) > 0 {
 		t.Table(rows, "ROW", "MACHINE", "VALUES", "LABELS")

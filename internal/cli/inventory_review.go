@@ -157,7 +157,7 @@ func signGroups(s *session.Session, f *session.Fleet, groups []inventory.Group, 
 	return nil
 }
 
-// wordToSign returns the word by which a signed change selects an edit's machine. That is what the operator has written,
+// wordToSign returns the word by which a signed change selects an edit's machine. The operator has written that word,
 // because a hacked voter can report any machine as the owner of a row. isNamed is false if the machine would refuse it.
 func wordToSign(edit *inventory.Edit) (word string, isNamed bool) {
 	m := edit.Machine

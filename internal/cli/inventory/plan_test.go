@@ -238,7 +238,8 @@ func signLike(t *testing.T, group *Group) {
 	for _, edit := range group.Edits {
 		names = append(names, edit.Line.Name)
 	}
-	document := fmt.Sprintf("%q %q %q %s", group.Labels.Machines, names, group.Labels.Assign, strings.Repeat("s", 2<<10))
+	document := fmt.Sprintf("%q %q %q %s", group.Labels.Machines, names, group.Labels.Assign,
+		strings.Repeat("s", 2<<10))
 	if len(document) > terms.MaxSignedLabels {
 		t.Fatalf("a signed change has %d bytes", len(document))
 	}

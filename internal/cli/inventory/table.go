@@ -72,7 +72,7 @@ func Parse(data []byte) (Table, error) {
 
 	first := slices.IndexFunc(lines, hasCells)
 	if first < 0 {
-		return Table{}, errors.New(`the file is empty; its first line must have headings, as in "name,labels.role,port"`)
+		return Table{}, errors.New(`the file is empty; it must start with headings, as in "name,labels.role,port"`)
 	}
 	match := firstHeading().FindStringSubmatch(lines[first][:min(len(lines[first]), maxRecord)])
 	if match == nil {
@@ -214,7 +214,7 @@ func (p *parser) readRow(record []string, number int) error {
 			labels[key] = trimmed
 		case isLabel:
 		case trimmed != cell && !p.isQuoted(i): // The space may be a part of a password, or only follow a comma.
-			return fmt.Errorf("the value of %q starts or ends with a space; remove the space, or put the cell in quotes",
+			return fmt.Errorf("the value of %q starts or ends with a space; remove it, or put the cell in quotes",
 				heading)
 		default:
 			values[heading] = cell

@@ -48,7 +48,8 @@ func TestFilesAsProgramsSaveThem(t *testing.T) {
 		"unused columns":       strings.ReplaceAll(clean, "\n", ",,\n"),
 		"every cell in quotes": `"name","labels.role","password"` + "\n" +
 			`"birch","render","hunter2, ""ü"""` + "\n" + `"cedar","","007"` + "\n",
-		"capitals and spaces": "Name , Labels.Role, PASSWORD\nBirch , render\u00a0,\"hunter2, \"\"ü\"\"\"\ncedar, ,007\n",
+		"capitals and spaces": "Name , Labels.Role, PASSWORD\n" +
+			"Birch , render\u00a0,\"hunter2, \"\"ü\"\"\"\ncedar, ,007\n",
 	} {
 		forms[name] = text
 	}
@@ -126,7 +127,8 @@ func TestRefusalNamesItsLineAndNoValue(t *testing.T) {
 				t.Fatal("the file is accepted")
 			}
 			var line int
-			if _, _ = fmt.Sscanf(err.Error(), "line %d", &line); line != c.line || strings.Contains(err.Error(), "hunter2") {
+			_, _ = fmt.Sscanf(err.Error(), "line %d", &line)
+			if line != c.line || strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("want line %d, and no value: %v", c.line, err)
 			}
 		})

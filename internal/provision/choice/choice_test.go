@@ -72,7 +72,7 @@ func TestChoose(t *testing.T) {
 		{"lost", fleet.Helper{Vacancy: fleet.HelperLost}, none, none, none, fleet.Member{}, HelperDown, ""},
 		{"left over", fleet.Helper{Vacancy: fleet.HelperLeftOver}, none, none, works, fleet.Member{}, HelperDown, ""},
 
-		{"record first, then the leader", onAlder, works, works, works, fleet.Member{}, FromHelper, "alder cedar birch"},
+		{"the record, then the leader", onAlder, works, works, works, fleet.Member{}, FromHelper, "alder cedar birch"},
 		{"only copy", onAlder, works, none, none, fleet.Member{}, FromHelper, "alder"},
 		{"absence not seen yet", onAlder, justGone, works, none, fleet.Member{}, FromHelper, ""},
 		{"not announced yet", onAlder, Offer{Online: true}, none, none, fleet.Member{}, FromHelper, ""},
