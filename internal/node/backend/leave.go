@@ -13,7 +13,7 @@ import (
 )
 
 // Leave takes this machine out of its fleet, or stops it from joining one.
-// It keeps the helper's answer unless r says otherwise, because other programs may read their certificate from it.
+// It keeps the machine's values unless r says otherwise, because other programs may read their certificate there.
 func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (api.Done, error) {
 	hadValues := b.ProvisionAgent.HasFiles()
 	text, err := b.leave(ctx, r, hadValues)
@@ -23,11 +23,11 @@ func (b *Backend) Leave(ctx context.Context, _ api.Sender, r api.LeaveOptions) (
 
 	// Delete it only now, because the fleet may refuse to let the machine go, or deliver another answer meanwhile.
 	if err := errors.Join(b.ProvisionAgent.Delete(ctx), b.RolloutAgent.DeleteHelperFiles(ctx)); err != nil {
-		return api.Done{}, api.Busy("this machine is in no fleet now, but cannot delete the helper's answer: "+
+		return api.Done{}, api.Busy("this machine is in no fleet now, but cannot delete its values: "+
 			err.Error(), "Fix that, and run this command again.")
 	}
 	if hadValues {
-		text += "\nThe helper's answer is deleted, but not the copies that services have got."
+		text += "\nThe machine's values are deleted, but not the copies that services have got."
 	}
 	return b.done(text, nil)
 }
@@ -45,8 +45,8 @@ func (b *Backend) leave(ctx context.Context, r api.LeaveOptions, hasValues bool)
 
 	var aboutValues string
 	if hasValues && !r.DeleteValues {
-		aboutValues = "\nThe helper's answer stays in " + filepath.Join(b.Env.Dir.Path(), statedir.ProvisionedDir) +
-			", and beside the last bundle. It may hold a private key. To delete it, run: " +
+		aboutValues = "\nThe machine's values stay in " + filepath.Join(b.Env.Dir.Path(), statedir.ProvisionedDir) +
+			", and beside the last bundle. They may hold a password or a key. To delete them, run: " +
 			suggest.Command("sudo pacectl leave --secret-files=delete")
 	}
 	if settings := b.Env.Settings.Provision; hasValues && (settings.Helper != "" || settings.Default != "") {
