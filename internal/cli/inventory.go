@@ -196,18 +196,25 @@ func fetchRows(s *session.Session, query api.RowsQuery) (api.RowsPage, error) {
 
 // checkUnattended refuses what an incomplete file would cause, because with --yes nobody looks at the changes.
 func checkUnattended(path string, table inventory.Table, plan inventory.Plan, prune bool) error {
+	const useID = `If a row is for a machine with another name, or for a renamed one, put its id into a column "id". `
+	advice := "If the file is whole, add --prune."
+	if len(plan.DropNames) > 0 && len(plan.Unbound) > 0 { // A row may have been renamed.
+		advice = useID + advice
+	}
+
 	switch {
 	case table.MayBeCut:
 		return ui.Refusal(api.CodeRefusedByRule, "If the file is whole, end it with a line break, or omit --yes.",
 			"nothing was changed, because %s does not end with a line break, so its last line may be cut off",
 			display.Word(path))
-	case len(plan.Unsure) > 0:
-		return ui.Refusal(api.CodeRefusedByRule, `If a row is for a machine with another name, put that machine's id `+
-			`into a column "id". Otherwise run this command once in a terminal, without --yes.`,
+	case plan.HasStrayRow:
+		return ui.Refusal(api.CodeRefusedByRule, useID+"Otherwise run this command once in a terminal, without --yes.",
 			"nothing was changed, because %s", describeUnsure(plan))
 	case len(plan.Losses) > 0 && !prune:
-		return ui.Refusal(api.CodeRefusedByRule, "If the file is whole, add --prune.",
+		return ui.Refusal(api.CodeRefusedByRule, advice,
 			"nothing was changed, because this would remove %s", ui.List(plan.Losses))
+	case len(plan.Unsure) > 0 && !prune:
+		return ui.Refusal(api.CodeRefusedByRule, advice, "nothing was changed, because %s", describeUnsure(plan))
 	}
 	return nil
 }
@@ -215,11 +222,11 @@ func checkUnattended(path string, table inventory.Table, plan inventory.Plan, pr
 // sendRows sends the batches of one command, and returns the revision of the last.
 func sendRows(s *session.Session, batches []api.RowsRequest, question planner.Question) (revision uint64, _ error) {
 	revision = question.Revision
-	for i, batch := range batches {
+	for _, batch := range batches {
 		batch.Seen, batch.Command = revision, question.Apply
 		done, err := session.Call(s, api.SetRows, batch)
-		if err != nil && i > 0 {
-			s.UI.Note("only a part of the file is stored. The status warns until this command has run to its end")
+		if err != nil && len(batches) > 1 { // Even a first batch may be stored, although its answer is lost.
+			s.UI.Note("a part of the file may be stored. The status then warns until this command has run to its end")
 		}
 		if err != nil {
 			return 0, err

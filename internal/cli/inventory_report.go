@@ -81,7 +81,7 @@ func (r inventoryReport) summary(verb string) (lines []string) {
 }
 
 func describeUnsure(plan inventory.Plan) string {
-	return "a row has no machine now, and it may have belonged to a machine that would get no row: " +
+	return "the fleet cannot tell whether these machines have had a row, and the file gives them none: " +
 		ui.List(slicesx.Map(plan.Unsure, nameOfMachine))
 }
 

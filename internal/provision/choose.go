@@ -170,7 +170,11 @@ func (l *leader) planChoice(ctx context.Context, r api.HelperChoice) (change fle
 	switch recorded := view.Helper(); {
 	case r.None:
 		change.Helper.Vacancy = fleet.HelperEnded
-		return change, "The fleet has no helper now. Machines keep their values.", l.checkNoHelperOnline(view)
+		text = "The fleet has no helper now. Machines keep their values."
+		if view.HasInventory() {
+			text += " A machine's next answer is its row alone, which replaces the helper's values."
+		}
+		return change, text, l.checkNoHelperOnline(view)
 
 	case r.Accept && recorded.Voter == "":
 		return change, "", api.Refuse("the fleet has no helper", "For details, run: pacectl helper")

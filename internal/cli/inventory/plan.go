@@ -24,9 +24,10 @@ type Plan struct {
 	Lacking []api.MachineRow
 	// Losses says what the plan removes, in phrases such as "the column port". An incomplete file would do the same.
 	Losses []string
-	// Unsure has the machines that get no row after a recovery, although a row without a machine may have been theirs.
-	// They would lose that row's values.
+	// Unsure has the machines that get no row after a recovery. They may have had one, and would lose its values.
 	Unsure []api.MachineRow
+	// HasStrayRow is set if a row without a machine may belong to one in Unsure, which has another name.
+	HasStrayRow bool
 	// MustStore is set if the fleet needs a command, even without an edit.
 	MustStore bool
 }
@@ -99,7 +100,7 @@ func Compare(t Table, stored Stored, unattended bool) (Plan, error) {
 	slices.SortStableFunc(p.Edits, func(a, b Edit) int { return display.CompareNames(a.Machine.Name, b.Machine.Name) })
 	p.Losses = p.findLosses(t, isListed)
 	if stored.InDoubt {
-		p.Unsure = findUnsure(stored, b, isListed)
+		p.findUnsure(stored, b, isListed)
 	}
 	isIncomplete := stored.First || stored.Unfinished || stored.InDoubt
 	p.MustStore = len(p.Edits)+len(p.DropNames) > 0 || hasNewName || isIncomplete
@@ -127,20 +128,18 @@ func (p *Plan) compareNames(t Table, stored Stored, isListed map[string]bool) (h
 	return hasNewName
 }
 
-// findUnsure returns Plan.Unsure. A machine with the name of a row is safe, because it gets no answer without that row.
-func findUnsure(stored Stored, b binding, isListed map[string]bool) (unsure []api.MachineRow) {
+// findUnsure sets Unsure and HasStrayRow. A machine with the name of a row is safe, because it awaits that row.
+func (p *Plan) findUnsure(stored Stored, b binding, isListed map[string]bool) {
 	isAwaited := map[string]bool{}
 	for _, m := range stored.Machines {
 		if name := strings.ToLower(m.Name); b.lineOf[m.ID] == nil && isListed[name] {
 			isAwaited[name] = true
 		} else if b.lineOf[m.ID] == nil {
-			unsure = append(unsure, m)
+			p.Unsure = append(p.Unsure, m)
 		}
 	}
-	if !slices.ContainsFunc(b.unbound, func(row api.UnboundRow) bool { return !isAwaited[row.Name] }) {
-		return nil
-	}
-	return unsure
+	isStray := func(row api.UnboundRow) bool { return !isAwaited[row.Name] }
+	p.HasStrayRow = len(p.Unsure) > 0 && slices.ContainsFunc(b.unbound, isStray)
 }
 
 // secondMachine describes a machine that has the name of another machine's row.
@@ -203,10 +202,7 @@ func (p *Plan) findLosses(t Table, isListed map[string]bool) (losses []string) {
 	for _, name := range p.DropNames {
 		losses = append(losses, "the row "+display.Word(name))
 	}
-	isNamed := map[string]bool{} // the columns that the file has, or that losses has already
-	for _, heading := range t.Headings {
-		isNamed[heading] = true
-	}
+	isNamed := map[string]bool{} // the columns that losses has already
 
 	var labels []string
 	for _, edit := range p.Edits {
@@ -220,11 +216,11 @@ func (p *Plan) findLosses(t Table, isListed map[string]bool) (losses []string) {
 		}
 		for _, cell := range edit.Cells {
 			switch {
-			case cell.New != "":
-			case !isNamed[cell.Column]:
+			case cell.New != "" || isNamed[cell.Column]:
+			case !t.Filled[cell.Column]: // An export that cannot read a column may still print its heading.
 				isNamed[cell.Column] = true
 				losses = append(losses, "the column "+display.Word(cell.Column))
-			case cell.IsLabel && slices.Contains(t.Headings, cell.Column):
+			case cell.IsLabel:
 				labels = append(labels, "the label "+strings.TrimPrefix(cell.Column, LabelPrefix)+" of "+machine)
 			}
 		}

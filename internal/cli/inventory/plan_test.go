@@ -147,7 +147,9 @@ func TestWhatAnIncompleteFileWouldRemoveIsALoss(t *testing.T) {
 	other := api.MachineRow{ID: "b", Name: "other"}
 	for file, want := range map[string]int{
 		"name,labels.role,port\nbirch,db,1\nlater,,\n":       0,
-		"name,labels.role,port\nbirch,web,\nlater,,\n":       0, // An emptied value is an edit.
+		"name,labels.role,port\nbirch,web,\nlater,,2\n":      0, // An emptied value is an edit.
+		"name,labels.role,port\nbirch,db,\nlater,,\n":        1, // An emptied column is not.
+		"name,labels.role,port\nbirch,,1\nlater,db,\n":       1,
 		"name,labels.role,port\nbirch,db,1\n":                1,
 		"name,labels.role,port\nlater,,\n":                   1,
 		"name,labels.role,port\nbirch,,1\nlater,,\n":         1,

@@ -38,8 +38,8 @@ const (
 
 // Table is an inventory file.
 type Table struct {
-	Headings []string // in lower case; "" for a column without one
-	Lines    []Line
+	Lines  []Line
+	Filled map[string]bool // the headings of the columns in which some row has a label or a value
 	// MayBeCut is set if the file does not end with a line break, so that its last cell may be incomplete.
 	MayBeCut bool
 }
@@ -120,11 +120,13 @@ type parser struct {
 	input  io.LimitedReader // of text; it gets a new limit for each record
 	reader *csv.Reader      // of input
 
+	headings             []string // in lower case; "" for a column without one
 	lineOfName, lineOfID map[string]int
 	size                 int // of the values so far
 }
 
 func (p *parser) parse() error {
+	p.Filled = map[string]bool{}
 	p.lineOfName = map[string]int{}
 	p.lineOfID = map[string]int{}
 	for {
@@ -145,7 +147,7 @@ func (p *parser) parse() error {
 
 		number, _ := p.reader.FieldPos(0)
 		switch {
-		case p.Headings == nil:
+		case p.headings == nil:
 			err = p.readHeadings(record)
 		case slices.ContainsFunc(record, isFilled):
 			err = p.readRow(record, number)
@@ -163,7 +165,7 @@ func (p *parser) readHeadings(record []string) error {
 	for i, cell := range record {
 		heading := strings.ToLower(strings.TrimSpace(cell))
 		key, isLabel := strings.CutPrefix(heading, LabelPrefix)
-		p.Headings = append(p.Headings, heading)
+		p.headings = append(p.headings, heading)
 
 		switch {
 		case heading == "":
@@ -187,9 +189,9 @@ func (p *parser) readHeadings(record []string) error {
 }
 
 func (p *parser) readRow(record []string, number int) error {
-	if len(record) < len(p.Headings) {
+	if len(record) < len(p.headings) {
 		return fmt.Errorf("it has %d of the %d cells that the headings call for; it may be cut off, or use another "+
-			"separator than %q", len(record), len(p.Headings), p.reader.Comma)
+			"separator than %q", len(record), len(p.headings), p.reader.Comma)
 	}
 	line := Line{Number: number}
 	labels := map[string]string{}
@@ -197,8 +199,8 @@ func (p *parser) readRow(record []string, number int) error {
 
 	for i, cell := range record {
 		heading := ""
-		if i < len(p.Headings) {
-			heading = p.Headings[i]
+		if i < len(p.headings) {
+			heading = p.headings[i]
 		}
 		trimmed := strings.TrimSpace(cell)
 		switch key, isLabel := strings.CutPrefix(heading, LabelPrefix); {
@@ -212,12 +214,14 @@ func (p *parser) readRow(record []string, number int) error {
 			line.ID = trimmed
 		case isLabel && trimmed != "":
 			labels[key] = trimmed
+			p.Filled[heading] = true
 		case isLabel:
 		case trimmed != cell && !p.isQuoted(i): // The space may be a part of a password, or only follow a comma.
 			return fmt.Errorf("the value of %q starts or ends with a space; remove it, or put the cell in quotes",
 				heading)
 		default:
 			values[heading] = cell
+			p.Filled[heading] = true
 		}
 	}
 

@@ -69,7 +69,7 @@ func TestRevertAfterARestoreReachesTheMachine(t *testing.T) {
 
 		s.restore(backup, birch)
 		s.resume()
-		s.deliver(0, "name,n m01,1")
+		s.deliver(0, "name,n m01,1", "--prune")
 		s.wantValues(birch, "n=1")
 	})
 }
@@ -84,11 +84,25 @@ func TestRecoveryOnALearnerLosesNoValue(t *testing.T) {
 		s.wantFailure(s.pacectl("apply", "--all"))
 		s.wantToStayBehind(labeled, "n=2")
 
-		s.deliver(exitDeferred, table)
+		s.deliver(exitDeferred, table, "--prune")
 		s.wantValuesOnceUpToDate(labeled, "n=2")
 		s.wantToStayBehind(plain, "n=3")
 		s.deliverInPerson(0, table)
 		s.wantValuesOnceUpToDate(plain, "n=3")
+	})
+}
+
+func TestCutFileAfterARecoveryOnALearnerLosesNoValue(t *testing.T) {
+	runWithInventory(t, 1, 2, func(s *inventorySite) {
+		birch, cedar := s.hosts[1], s.hosts[2]
+		s.deliver(0, "name,labels.role,n m01,db,1 m02,db,2")
+		s.recoverOn(birch)
+
+		const cut = "name,labels.role,n m01,db,1"
+		s.Contains(s.deliver(exitRefused, cut), cedar.Name)
+		s.wantToStayBehind(cedar, "n=2")
+		s.deliver(0, cut, "--prune")
+		s.wantValuesOnceUpToDate(cedar, "")
 	})
 }
 
@@ -104,7 +118,7 @@ func TestRecoveryOnALearnerLosesNoValueOfARenamedMachine(t *testing.T) {
 		s.Contains(s.wantFailure(s.confirmAfter(func() {}, "no", s.inventoryArguments("name,n m02,2")...)), "cedar")
 		s.wantToStayBehind(renamed, "n=2")
 
-		s.deliver(0, "name,id,n m02,"+renamed.ID()+",2")
+		s.deliver(0, "name,id,n m02,"+renamed.ID()+",2", "--prune")
 		s.wantValuesOnceUpToDate(renamed, "n=2")
 	})
 }
@@ -163,7 +177,7 @@ func TestRowsDoNotReplaceTheValuesOfAHelperThatARecoveryHasLost(t *testing.T) {
 
 			s.giveRowHelper(s.hosts[0], 0) // control
 			s.ctl("helper", s.hosts[0].Name)
-			s.deliver(0, "name,labels.role,n m02,db,2")
+			s.deliver(0, "name,labels.role,n m02,db,2", "--prune")
 			s.wantValues(cedar, "got=2")
 		})
 	}
