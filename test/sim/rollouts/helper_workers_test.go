@@ -48,6 +48,25 @@ func TestEveryRunOfTheHelperTakesAWorker(t *testing.T) {
 	})
 }
 
+func TestSilentMachineHoldsNoWorkerOfAnotherVoter(t *testing.T) {
+	runWithCopies(t, 3, 1, func(s *copiesSite) {
+		voter, cedar, laptop := s.hosts[1], s.hosts[2], s.hosts[3]
+		s.giveCopy(voter, s.newCopy(0), oneWorker)
+		s.makeLeader(s.hosts[0])
+		s.wantToken("old", s.hosts...)
+
+		s.alter(func(c *helperCopy) { c.takes, c.token = 2*time.Second, "new" }, voter)
+		before := s.helperRuns(voter)
+		s.ctl("apply", laptop.Name, "--no-wait")
+		s.until(patience, func() bool { return s.helperRuns(voter) > before })
+		s.TCP.Freeze(laptop.Addr, true)
+		s.ctl("apply", cedar.Name, "--no-wait")
+		s.Within(5*time.Second, func() bool { return storedSetting(cedar, "token") == "new" })
+		s.TCP.Freeze(laptop.Addr, false)
+		s.wantToken("new", laptop)
+	})
+}
+
 func TestHangingHelperDelaysAHealthyMachineByOneTimeout(t *testing.T) {
 	const oneTimeout = 12 * time.Second // and a margin for the rest of the job
 	onEitherVoter(t, 4, func(s *copiesSite, voter *host) {
