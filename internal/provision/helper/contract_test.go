@@ -76,6 +76,8 @@ func TestParseAnswer(t *testing.T) {
 
 		// No character is replaced.
 		{`{"configuration":{"a":"SECRET\udcfc\udcdfe"}}`, reasonOutput},
+		{`{"configuration":{"a":"3"},"debug":"\udcfc"}`, ""},
+		{`{"defer":true,"msg":"cut \ud83d"}`, ""},
 		{`{"configuration":{"a\ud83d":"b"}}`, reasonOutput},
 		{`{"configuration":{"a":"b"},"pace":{"files":{"a":{"text":"SECRET\ud83d"}}}}`, reasonOutput},
 		{"\ufeff" + `{"configuration":{"a":"` + "p\xe4ss" + `"}}`, reasonOutput},
