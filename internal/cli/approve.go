@@ -241,7 +241,8 @@ func approve(s *session.Session, request joinRequest, with approval) (*api.Done,
 	}
 
 	change := signed.LabelChange{Assign: with.labels, Selector: []string{request.ID}}
-	noteAll(s, review.SecretsByLabels(f, []member{{ID: request.ID, Name: requestName(request)}}, api.RelabelBy(change.LabelEdit)))
+	joiner := member{ID: request.ID, Name: requestName(request)}
+	noteAll(s, review.SecretsByLabels(f, []member{joiner}, api.RelabelBy(change.LabelEdit)))
 	requests, err := with.signer.Requests(s, f, change, []member{{ID: request.ID}})
 	if err != nil {
 		return nil, adviseSigningKey(err)

@@ -207,7 +207,7 @@ func checkUnattended(path string, table inventory.Table, plan inventory.Plan, pr
 		return ui.Refusal(api.CodeRefusedByRule, "If the file is whole, end it with a line break, or omit --yes.",
 			"nothing was changed, because %s does not end with a line break, so its last line may be cut off",
 			display.Word(path))
-	case plan.HasStrayRow:
+	case plan.HasUnclaimedRow:
 		return ui.Refusal(api.CodeRefusedByRule, useID+"Otherwise run this command once in a terminal, without --yes.",
 			"nothing was changed, because %s", describeUnsure(plan))
 	case len(plan.Losses) > 0 && !prune:

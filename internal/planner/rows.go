@@ -12,7 +12,7 @@ import (
 
 const (
 	inventoryCommand = "pacectl inventory FILE"
-	whyRowsInDoubt   = "the fleet may have lost changes, so its row may be old or missing until you run: " + inventoryCommand
+	whyRowsInDoubt   = "its row may be old or missing, as after a recovery, until you run: " + inventoryCommand
 )
 
 // machinesOfInventory implements Candidates for an inventory command.

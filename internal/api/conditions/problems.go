@@ -56,9 +56,9 @@ var (
 	// A spare copy of the helper has given first or other values, or the helper's voter is gone. [Choose a
 	// voter](../provisioning/helpers.md#choose-a-voter).
 	HelperNotChosen = declareProblem("helper-not-chosen")
-	// A machine has the name of a [row](../provisioning/inventory.md#new-machines), but not that row. It gets no values.
+	// A machine has the name of a [row](../provisioning/inventory.md#new-machines), and waits for that row.
 	RowAwaited = declareProblem("row-awaited")
-	// `pacectl inventory` has stored only a part of its file, or has not run since a recovery.
+	// `pacectl inventory` has stored only a part of its file, or has not run since a recovery or `changes-lost`.
 	InventoryIncomplete = declareProblem("inventory-incomplete")
 	// A machine's values [may be old](../provisioning/queue.md#which-machines-have-old-values).
 	ValuesOutdated = declareProblem("values-outdated")

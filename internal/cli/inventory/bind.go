@@ -104,7 +104,7 @@ func bind(t Table, stored Stored, unattended bool) (binding, error) {
 const useID = `On the right machine, run "sudo pace-node --print-identity", and put its id into a column "id".`
 
 // bindByName gives a new line to the one machine with its name that has no other row, and was not renamed.
-// After the first inventory, the machine must have the line's labels already, or a person must confirm it.
+// After the first inventory, the machine must have the line's labels already, or the operator must confirm it.
 func (b *binding) bindByName(line *Line, named []*api.MachineRow, isFirst, unattended bool) {
 	var free, fit []*api.MachineRow
 	for _, m := range named {

@@ -26,8 +26,8 @@ type Plan struct {
 	Losses []string
 	// Unsure has the machines that get no row after a recovery. They may have had one, and would lose its values.
 	Unsure []api.MachineRow
-	// HasStrayRow is set if a row without a machine may belong to one in Unsure, which has another name.
-	HasStrayRow bool
+	// HasUnclaimedRow is set if a row without a machine may belong to one in Unsure, which has another name.
+	HasUnclaimedRow bool
 	// MustStore is set if the fleet needs a command, even without an edit.
 	MustStore bool
 }
@@ -38,7 +38,7 @@ type Edit struct {
 	Line    Line // is zero if the machine gets no row
 	Labels  fleet.LabelEdit
 	Cells   []Cell
-	// ByPerson is set if a person must confirm that this is the machine of the line.
+	// ByPerson is set if the operator must confirm that this is the machine of the line.
 	ByPerson bool
 }
 
@@ -128,7 +128,7 @@ func (p *Plan) compareNames(t Table, stored Stored, isListed map[string]bool) (h
 	return hasNewName
 }
 
-// findUnsure sets Unsure and HasStrayRow. A machine with the name of a row is safe, because it awaits that row.
+// findUnsure sets Unsure and HasUnclaimedRow. A machine with the name of a row is safe, because it awaits that row.
 func (p *Plan) findUnsure(stored Stored, b binding, isListed map[string]bool) {
 	isAwaited := map[string]bool{}
 	for _, m := range stored.Machines {
@@ -138,8 +138,8 @@ func (p *Plan) findUnsure(stored Stored, b binding, isListed map[string]bool) {
 			p.Unsure = append(p.Unsure, m)
 		}
 	}
-	isStray := func(row api.UnboundRow) bool { return !isAwaited[row.Name] }
-	p.HasStrayRow = len(p.Unsure) > 0 && slices.ContainsFunc(b.unbound, isStray)
+	isUnclaimed := func(row api.UnboundRow) bool { return !isAwaited[row.Name] }
+	p.HasUnclaimedRow = len(p.Unsure) > 0 && slices.ContainsFunc(b.unbound, isUnclaimed)
 }
 
 // secondMachine describes a machine that has the name of another machine's row.
