@@ -69,7 +69,7 @@ func reviewRows(s *session.Session, f *session.Fleet, edits []inventory.Edit, ye
 	relabel := func(m member) map[string]string { return byID[m.ID].Labels.AppliedTo(m.Labels) }
 
 	newcomers := slicesx.Filter(list.Members, func(m member) bool { return byID[m.ID].ByPerson })
-	questions, err := describeNewcomers(s, f, newcomers, relabel)
+	questions, err := describeNewcomers(s, newcomers, relabel)
 	if err != nil {
 		return nil, err
 	}
@@ -82,9 +82,7 @@ func reviewRows(s *session.Session, f *session.Fleet, edits []inventory.Edit, ye
 }
 
 // describeNewcomers says how each machine has joined, because its name proves nothing.
-func describeNewcomers(
-	s *session.Session, f *session.Fleet, members []member, relabel api.Relabel,
-) (lines []string, _ error) {
+func describeNewcomers(s *session.Session, members []member, relabel api.Relabel) (lines []string, _ error) {
 	if len(members) == 0 {
 		return nil, nil
 	}
