@@ -83,6 +83,7 @@ func TestNamesDependOnTheSystem(t *testing.T) {
 	for _, name := range []string{"a:stream", "a?", "a./b", "a "} {
 		equal(t, checkPath(name, "windows") != nil, true)
 	}
+	equal(t, checkPath("a?b", "linux") == nil, true)
 	for _, files := range [][]file{{{path: "a"}, {path: "A"}}, {{path: "a"}, {path: "A/b"}}} {
 		equal(t, checkClashes(files, "linux"), nil)
 		equal(t, checkClashes(files, "darwin") != nil, true)
