@@ -76,6 +76,7 @@ func TestParseAnswer(t *testing.T) {
 
 		// No character is replaced.
 		{`{"configuration":{"a":"SECRET\udcfc\udcdfe"}}`, reasonOutput},
+		{`{"configuration":{"a":"\udcfc"},"configuration":{"b":"y"}}`, reasonOutput},
 		{`{"configuration":{"a":"3"},"debug":"\udcfc"}`, ""},
 		{`{"defer":true,"msg":"cut \ud83d"}`, ""},
 		{`{"configuration":{"a\ud83d":"b"}}`, reasonOutput},
