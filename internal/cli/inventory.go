@@ -213,8 +213,9 @@ func checkUnattended(path string, table inventory.Table, plan inventory.Plan, pr
 	case len(plan.Losses) > 0 && !prune:
 		return ui.Refusal(api.CodeRefusedByRule, advice,
 			"nothing was changed, because this would remove %s", ui.List(plan.Losses))
-	case len(plan.Unsure) > 0 && !prune:
-		return ui.Refusal(api.CodeRefusedByRule, advice, "nothing was changed, because %s", describeUnsure(plan))
+	case plan.InDoubt && !prune:
+		return ui.Refusal(api.CodeRefusedByRule, advice, "nothing was changed, because the fleet may have lost "+
+			"changes, as in a recovery, so it cannot tell what the file removes")
 	}
 	return nil
 }

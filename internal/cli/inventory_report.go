@@ -71,7 +71,7 @@ func (r inventoryReport) describe(cell inventory.Cell) string {
 
 // summary returns the sentences that end the changes. verb is "changes" or "would change".
 func (r inventoryReport) summary(verb string) (lines []string) {
-	if r.stored.InDoubt {
+	if r.InDoubt {
 		lines = append(lines, "The fleet may have lost changes, so every machine gets a new answer.")
 	}
 	if len(r.Unsure) > 0 {

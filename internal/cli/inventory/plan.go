@@ -24,6 +24,8 @@ type Plan struct {
 	Lacking []api.MachineRow
 	// Losses says what the plan removes, in phrases such as "the column port". An incomplete file would do the same.
 	Losses []string
+	// InDoubt is set after a recovery. Losses then lacks whatever the fleet has forgotten.
+	InDoubt bool
 	// Unsure has the machines that get no row after a recovery. They may have had one, and would lose its values.
 	Unsure []api.MachineRow
 	// HasUnclaimedRow is set if a row without a machine may belong to one in Unsure, which has another name.
@@ -66,7 +68,7 @@ func Compare(t Table, stored Stored, unattended bool) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	p := Plan{Unbound: b.unbound}
+	p := Plan{Unbound: b.unbound, InDoubt: stored.InDoubt}
 	isListed := map[string]bool{}
 	for _, line := range t.Lines {
 		isListed[line.Name] = true

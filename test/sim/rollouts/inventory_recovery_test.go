@@ -48,7 +48,7 @@ func TestRestoreBringsBackNoOldRow(t *testing.T) {
 		s.Equal(alder.values(), noAnswer)
 
 		// The backup does not know that cedar is the machine of its row.
-		s.deliver(exitDeferred, current)
+		s.deliver(exitDeferred, current, "--prune")
 		s.wantValues(birch, "n=2")
 		s.wantToStayBehind(cedar, "n=2")
 
@@ -99,9 +99,10 @@ func TestCutFileAfterARecoveryOnALearnerLosesNoValue(t *testing.T) {
 		s.recoverOn(birch)
 
 		const cut = "name,labels.role,n m01,db,1"
-		s.Contains(s.deliver(exitRefused, cut), cedar.Name)
+		s.deliver(exitRefused, cut)
+		s.deliver(exitRefused, "name,labels.role m01,db m02,db")
 		s.wantToStayBehind(cedar, "n=2")
-		s.deliver(0, cut, "--prune")
+		s.Contains(s.deliver(0, cut, "--prune"), cedar.Name)
 		s.wantValuesOnceUpToDate(cedar, "")
 	})
 }
