@@ -72,13 +72,21 @@ func (s *Service) DescribeInventory() *api.InventoryStatus {
 	if view.HasInventory() {
 		return api.InventoryStatusOf(view)
 	}
-	if !view.Recovered() && len(view.Witnesses()) == 0 {
-		return nil
+	if s.HasLostInventory(view) {
+		return &api.InventoryStatus{InDoubt: true}
+	}
+	return nil
+}
+
+// HasLostInventory reports whether the fleet has lost changes, and a member has values from an inventory that it lacks.
+func (s *Service) HasLostInventory(view *fleet.View) bool {
+	if view.HasInventory() || (!view.Recovered() && len(view.Witnesses()) == 0) {
+		return false
 	}
 	for id, fleetID := range s.lostInventoryOf.Range {
 		if _, isMember := view.Member(id.(string)); isMember && fleetID == view.FleetID() {
-			return &api.InventoryStatus{InDoubt: true}
+			return true
 		}
 	}
-	return nil
+	return false
 }

@@ -25,7 +25,7 @@ func (s *Service) GetRows(ctx context.Context, _ api.Sender, q api.RowsQuery) (a
 	inventory := view.Inventory()
 	page := api.RowsPage{
 		Revision: inventory.Changed, First: view.IsFirstInventory(), Unfinished: inventory.Unfinished,
-		InDoubt: view.RowsInDoubt(), FleetSize: view.Len(),
+		InDoubt: view.RowsInDoubt() || s.Provisioner.HasLostInventory(view), FleetSize: view.Len(),
 	}
 
 	var members []*fleet.Member
@@ -33,7 +33,7 @@ func (s *Service) GetRows(ctx context.Context, _ api.Sender, q api.RowsQuery) (a
 		members = membersNamed(view, q.Names[:min(len(q.Names), api.MaxRowNames)])
 	} else {
 		var unmatched []int
-		if members, unmatched = unsettledMembers(view, q.Digests); q.After == "" {
+		if members, unmatched = unsettledMembers(view, q.Digests, page.InDoubt); q.After == "" {
 			page.Unmatched, page.Waiting = unmatched, view.WaitingRows()
 		}
 	}
@@ -91,8 +91,8 @@ func membersNamed(view *fleet.View, words []string) (members []*fleet.Member) {
 
 // unsettledMembers returns the members that have or await a row, except those with a row of the file and its labels.
 // It also returns the positions of the file's other rows. digests is api.RowsQuery.Digests.
-func unsettledMembers(view *fleet.View, digests []byte) (members []*fleet.Member, unmatched []int) {
-	if view.RowsInDoubt() {
+func unsettledMembers(view *fleet.View, digests []byte, inDoubt bool) (members []*fleet.Member, unmatched []int) {
+	if inDoubt {
 		members = slices.Collect(view.ReadMembers())
 	}
 	const size = len(fleet.RowDigest{})
@@ -107,7 +107,7 @@ func unsettledMembers(view *fleet.View, digests []byte) (members []*fleet.Member
 	}
 
 	for m := range view.ReadMembers() {
-		if view.RowsInDoubt() || (!m.Row.Exists() && !m.LacksRow() && !view.AwaitsRow(m)) {
+		if inDoubt || (!m.Row.Exists() && !m.LacksRow() && !view.AwaitsRow(m)) {
 			continue
 		}
 		isInEffect := view.ListsRow(m.Row.Name) && m.Row.IsAssignedIn(m.Labels) && !m.LacksRow()

@@ -148,7 +148,8 @@ func TestBackupFromBeforeTheInventoryLosesNoValue(t *testing.T) {
 		s.wantWarning(conditions.InventoryIncomplete)
 		s.until(patience, s.pacectl("apply", birch.Name).hasExited)
 		s.wantValues(birch, "n=1")
-		s.deliver(0, "name,n m01,2")
+		s.deliver(exitRefused, "name m01")
+		s.deliver(0, "name,n m01,2", "--prune")
 		s.wantValues(birch, "n=2")
 	})
 }
