@@ -9,6 +9,11 @@ type VoterTrial struct {
 	Anew bool `json:"anew,omitzero"`
 }
 
+// VoterWatch asks a learner to watch the fleet port of a voter.
+type VoterWatch struct {
+	ID string `json:"id,omitempty"` // of the voter; "" stands for the sender
+}
+
 // ReachedPorts says which of a voter's two ports a member reaches.
 type ReachedPorts struct {
 	FleetPort bool `json:"fleet_port"`

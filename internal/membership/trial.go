@@ -44,7 +44,9 @@ func (m *Manager) TryVoter(ctx context.Context, trial api.VoterTrial) (reached a
 	if !trial.Anew {
 		reached.FleetPort = m.Online(voter) || m.ReachesFleetPort(ctx, voter.ID)
 	} else if port := m.findFleetPort(ctx, voter); port != nil {
-		m.peers.reached.Store(port)
+		m.peers.mu.Lock()
+		m.peers.voterPorts[voter.ID] = port
+		m.peers.mu.Unlock()
 		reached.FleetPort = true
 		if port.endpoint != voter.Endpoints.Fleet {
 			reached.OnlyAt = port.addr
@@ -85,9 +87,11 @@ func (m *Manager) findFleetPort(ctx context.Context, voter fleet.Member) *reache
 	return cmp.Or(ports...)
 }
 
-// AwaitClosedPort returns nil once the fleet port that TryVoter has last reached takes no more connections.
-func (m *Manager) AwaitClosedPort(ctx context.Context) error {
-	port := m.peers.reached.Load()
+// AwaitClosedPort returns nil once a voter takes no more connections where TryVoter has last reached it.
+func (m *Manager) AwaitClosedPort(ctx context.Context, voterID string) error {
+	m.peers.mu.Lock()
+	port := m.peers.voterPorts[voterID]
+	m.peers.mu.Unlock()
 	if port == nil || m.Status().Mode != formation.Learner {
 		return api.Refuse("only a learner that has tried a voter can watch it", "")
 	}

@@ -74,7 +74,7 @@ var (
 	// A voter shows as online, but has not accepted the leader's log for 30 seconds. Check its disk and TCP port 6680.
 	// If it left by force, demote it. It also warns of a voter whose round trip stays over 800 ms.
 	VoterNotVoting = declare("voter-not-voting", Warning, "sudo pacectl doctor")
-	// No machine that the leader has asked can open a new connection to a voter, so joins may fail. [Open its
+	// The learners or the voters that the leader has asked cannot connect to a voter, so joins may fail. [Open its
 	// ports](../install/linux.md#firewall), or [advertise its port
 	// forward](../fleet/networks.md#behind-a-port-forward). Or one voter cannot connect to another, so an election may
 	// fail. Open TCP ports 6674 and 6680 between all voters.

@@ -147,3 +147,5 @@ func (c comparison) raise(board *conditions.Board, status *membership.Status) {
 		" differs from the other voters', as after a snapshot with RAM. So a new leader may lose changes. "+
 		"After its demotion, that machine must leave and join again. Read: "+steps, names[0])
 }
+
+func hasOneVoter(status *membership.Status) bool { return status.Fleet.CountRole(fleet.RoleVoter) == 1 }

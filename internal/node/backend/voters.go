@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 
 	"pace-node/internal/api"
@@ -18,9 +19,10 @@ func (b *Backend) TryVoter(ctx context.Context, _ api.Sender, r api.VoterTrial) 
 	return b.Manager.TryVoter(ctx, r)
 }
 
-// WatchVoter answers once the fleet port that TryVoter has last reached takes no more connections.
-func (b *Backend) WatchVoter(ctx context.Context, _ api.Sender, _ api.None) (api.None, error) {
-	return api.None{}, b.Manager.AwaitClosedPort(ctx)
+// WatchVoter answers once a voter's fleet port, which TryVoter has reached, takes no more connections.
+func (b *Backend) WatchVoter(ctx context.Context, from api.Sender, r api.VoterWatch) (api.None, error) {
+	sender, _ := b.Manager.View().ByKey(from.Key)
+	return api.None{}, b.Manager.AwaitClosedPort(ctx, cmp.Or(r.ID, sender.ID))
 }
 
 // GetDigest returns a hash of this voter's state, for the leader to compare.

@@ -34,6 +34,44 @@ func TestStatusWarnsOfAVotersClosedPort(t *testing.T) {
 	}
 }
 
+func TestStatusWarnsOfVotersThatAdmitOnlyVoters(t *testing.T) {
+	for name, closed := range map[string][]int{"all": {0, 1, 2}, "the leader": {0}, "a follower": {2}} {
+		sim.Sub(t, name, func(s *sim.Sim) {
+			a, b, c := s.ThreeVoters()
+			voters := []*sim.Machine{a, b, c}
+			learner := a.AddLearner()
+			closeToLearner := func(endpointOf func(*sim.Machine) string) {
+				s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
+					isClosed := func(i int) bool { return endpointOf(voters[i]) == to.String() }
+					return from == learner.Addr && slices.ContainsFunc(closed, isClosed)
+				})
+			}
+
+			closeToLearner((*sim.Machine).RaftEndpoint) // control: learners do not need that port
+			s.During(3*time.Minute, a.Clears(disconnected))
+
+			closeToLearner((*sim.Machine).Endpoint)
+			s.Within(4*time.Minute, b.HasProblem(disconnected, learner.Name))
+
+			s.TCP.Firewall(nil)
+			s.Within(time.Minute, a.Clears(disconnected))
+		})
+	}
+}
+
+func TestPromotedWatcherIsReplacedByALearner(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, watcher := s.Pair()
+		time.Sleep(time.Minute)
+		learner := voter.AddLearner()
+		voter.MakeVoter(watcher)
+		s.TCP.Firewall(func(from netip.Addr, to netip.AddrPort) bool {
+			return from == learner.Addr && to.Addr() == voter.Addr
+		})
+		s.Within(4*time.Minute, voter.HasProblem(disconnected, voter.Endpoint()))
+	})
+}
+
 func TestStatusWarnsOfTheOnlyVotersClosedPort_Quick(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		voter, learner := s.Pair()
