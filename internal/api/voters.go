@@ -7,6 +7,8 @@ type VoterTrial struct {
 	ID string `json:"id"`
 	// Anew requires a new connection to the fleet port. Otherwise an open session counts.
 	Anew bool `json:"anew,omitzero"`
+	// ByLearners has a voter pass the trial on to its learners. It fails if none of them answers.
+	ByLearners bool `json:"by_learners,omitzero"`
 }
 
 // VoterWatch asks a learner to watch the fleet port of a voter.

@@ -1,6 +1,6 @@
 package membership
 
-// This file is a member's part in the leader's regular test of the voters' ports.
+// This file is a member's part in the tests of the voters' ports.
 
 import (
 	"cmp"
@@ -37,6 +37,9 @@ func (m *Manager) TryVoter(ctx context.Context, trial api.VoterTrial) (reached a
 	voter, known := m.View().Member(trial.ID)
 	if !known || voter.Role != fleet.RoleVoter {
 		return reached, api.Busy("this machine does not know that voter yet", "")
+	}
+	if trial.ByLearners {
+		return m.askLearners(ctx, voter.ID)
 	}
 
 	var dials sync.WaitGroup

@@ -63,8 +63,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.StaleAfterRevert != "", key{api.FilesStaleAfterRevert, reported.StaleAfterRevert})
 		add(reported.FailedDisks != "", key{api.DisksFailed, reported.FailedDisks})
 		add(reported.UnhealthyBeforeAttempt, key{kind: api.UnhealthyBeforeAttempt})
-		add(reported.LockoutUntested && !reported.LockoutTestBrokeOff, key{kind: api.LockoutUntested})
-		add(reported.LockoutTestBrokeOff, key{kind: api.LockoutTestBrokeOff})
+		add(reported.LockoutUntested, key{kind: api.LockoutUntested})
 	}
 	for m := range question.Candidates(v) {
 		for _, kind := range s.helperEffects(m, question) {

@@ -74,8 +74,6 @@ type SideEffects struct {
 	UnhealthyBeforeAttempt bool `json:"unhealthy_before_attempt,omitempty"`
 	// LockoutUntested is set if new connections did not work before apply, so that they were not tested after it.
 	LockoutUntested bool `json:"lockout_untested,omitempty"`
-	// LockoutTestBrokeOff goes with LockoutUntested. Machines that could test were connected, but did not answer.
-	LockoutTestBrokeOff bool `json:"lockout_test_broke_off,omitempty"`
 }
 
 // Cleaned returns SideEffects from another machine with short, printable texts.

@@ -18,7 +18,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/wire"
 	"pace-node/internal/membership"
-	"pace-node/internal/transport"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
 	"pace-node/internal/util/slicesx"
@@ -114,17 +113,12 @@ func (p *portTest) awaitNextTest(ctx context.Context) bool {
 	}
 
 	_, _ = p.manager.Wait(ctx, func(*membership.Status) bool {
-		return p.voterRuns() && slices.ContainsFunc(p.manager.Hub.Sessions(), p.isWithLearner)
+		return p.voterRuns() && slices.ContainsFunc(p.manager.Hub.Sessions(), p.manager.IsWithLearner)
 	})
 	return async.Sleep(ctx, settleTime)
 }
 
 func (p *portTest) voterRuns() bool { return p.voter.ID == p.manager.Env.ID || p.isActive(p.voter) }
-
-func (p *portTest) isWithLearner(s *transport.Session) bool {
-	member, isMember := p.manager.View().ByKey(s.Peer())
-	return isMember && member.Role == fleet.RoleLearner
-}
 
 // awaitWatcher returns when the watcher no longer reaches the port, or is gone.
 func (p *portTest) awaitWatcher(ctx context.Context) {

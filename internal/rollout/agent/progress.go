@@ -81,7 +81,6 @@ func (s *Service) progressOf(status executor.Status) api.Progress {
 	}
 	if status.Phase == messages.Applied || status.Phase == messages.NeedsReboot {
 		progress.SideEffects.LockoutUntested = paths(status.Baseline).has(lockoutUntested)
-		progress.SideEffects.LockoutTestBrokeOff = paths(status.Baseline).has(testBrokeOff)
 	}
 	if status.Phase == messages.NeedsReboot || status.Phase == messages.Deferred {
 		progress.Error = status.Error

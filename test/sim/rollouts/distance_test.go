@@ -1,7 +1,6 @@
 package rollouts
 
 import (
-	"context"
 	"net/netip"
 	"slices"
 	"strings"
@@ -69,19 +68,6 @@ func TestPushSaysWhereALockoutWasNotTested(t *testing.T) {
 
 		s.TCP.Firewall(nil)
 		s.Equal(mentionsLockout(v2), false)
-	})
-}
-
-func TestPushIsNotDoneIfItsLockoutTestBreaksOff(t *testing.T) {
-	run(t, 1, 1, func(s *site) {
-		voter, learner := s.hosts[0], s.hosts[1]
-		learner.Stop()
-		s.wait(time.Minute)
-		s.Contains(s.wantExit(s.startPush(v1), 0), "lockout") // control: no machine could test it
-
-		s.impersonate(learner, func(context.Context, string) string { return willing }) // It answers only orders.
-		s.Contains(s.wantExit(s.startPush(v2, "--only="+voter.Name), 75), "lockout")
-		s.Equal(voter.installed(), v2.name)
 	})
 }
 
