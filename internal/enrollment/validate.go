@@ -1,6 +1,7 @@
 package enrollment
 
 import (
+	"cmp"
 	"pace-node/internal/format/identity"
 	"pace-node/internal/format/wire"
 )
@@ -67,13 +68,16 @@ func (r *Request) validRaftEndpoint() string {
 	return r.RaftEndpoint
 }
 
-// CheckID refuses an id that is not derived from the key, so that a new machine cannot choose its own id.
-// Only an administrator may pair another id with a key.
-func CheckID(id string, key identity.PublicKey) *wire.Error {
-	if id == key.MachineID() {
+// checkID refuses the id of a machine that the fleet has not approved, unless that is the hash of its key.
+// So a new machine cannot choose its own id. Only an administrator or a pool's invite pairs another id with a key.
+// A member must ask under the id that the fleet lists for its key.
+func (f *FleetState) checkID(row RowID) *wire.Error {
+	wanted := row.Key.MachineID()
+	if f.IDOf != nil {
+		wanted = cmp.Or(f.IDOf(row.Key), wanted)
+	}
+	if row.ID == wanted {
 		return nil
 	}
-	// Put the fix into the text, because a joining machine does not show hints from an untrusted machine.
-	return wire.NewError(wire.CodeRefusedByRule,
-		"the machine's id does not belong to its key; stop its node and run pace-node --reset-identity", "")
+	return wire.NewError(wire.CodeOtherID, wanted, "")
 }

@@ -6,7 +6,7 @@ const (
 	MaxEndpoint     = 1024
 	MaxMembers      = 10        // the number of member ids in a Summary
 	MaxSnapshot     = 64 << 20  // a learner's copy of the state
-	MaxState        = 400 << 20 // a voter's copy of the state
+	MaxState        = 420 << 20 // a voter's copy of the state
 	MaxAnswer       = 1 << 20   // one answer or push
 	MaxStatusAnswer = 8 << 20   // replaces MaxAnswer for pacectl's operations, which can list many machines
 

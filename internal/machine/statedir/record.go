@@ -62,8 +62,16 @@ type Record struct {
 	// administrator told it to leave. Say birch's fleet merges into alder's. birch is then bound to alder's fleet, so
 	// that it cannot end up in a stranger's.
 	BoundTo *formation.Pin `json:"bound_to,omitempty"`
+	// Pooled is the id that a pool's invite last gave this machine. It stays while the machine uses its key's hash.
+	Pooled PooledID `json:"pooled,omitzero"`
 
 	Succession // which voter this machine follows after a recovery
+}
+
+// PooledID is a machine's id in a pool of one fleet.
+type PooledID struct {
+	FleetID string `json:"cluster"`
+	NodeID  string `json:"node_id"`
 }
 
 // Joined is the approval with which this node joined its fleet.
@@ -99,6 +107,9 @@ const (
 func (r Record) IsVoter() bool {
 	return r.Mode == formation.Voter || (r.Mode == formation.Solitary && r.Established)
 }
+
+// MayChangeID reports whether no fleet counts on this machine's id.
+func (r Record) MayChangeID() bool { return !r.Established || r.Unapproved }
 
 // validate returns ErrRecord with the names of the invalid fields.
 func (r *Record) validate() error {

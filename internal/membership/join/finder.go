@@ -208,6 +208,9 @@ func (f *Finder) sync() {
 	if status == f.synced || f.moving {
 		return
 	}
+	if f.synced != nil && f.synced.Name != status.Name { // A pool's invite gives the new name another id.
+		f.invite.retryNow()
+	}
 	f.synced = status
 	f.advertise(status)
 

@@ -13,6 +13,7 @@ import (
 // that request waits for an operator. But if the refused invite has labels, the machine sends no request.
 //
 // This file starts and ends the use of an invite. The other parts are:
+//   - invite_id.go: the id that the invite gives this machine.
 //   - invite_state.go: which join requests the invite forbids meanwhile.
 //   - invite_voters.go: which of the invite's voters to trust.
 //   - invite_redeem.go: the task that redeems the invite.
@@ -30,10 +31,7 @@ const (
 func (f *Finder) storeInvite() error {
 	dir := f.manager.Env.Dir
 	option := f.manager.Env.Settings.Join
-	inv, err := invite.Load(dir.Path())
-	if option != "" {
-		inv, err = invite.Parse(option)
-	}
+	inv, err := loadInvite(&f.manager.Env)
 
 	switch {
 	case inv == nil && err == nil:

@@ -13,7 +13,7 @@ import (
 // Join joins a fleet with the invite that pacectl has stored in the state directory.
 // Unless r.NoWait is set, it waits for the fleet's answer.
 func (b *Backend) Join(ctx context.Context, _ api.Sender, r api.JoinOptions) (api.Done, error) {
-	return b.done(b.Finder.Join(ctx, r.Invite, !r.NoWait))
+	return b.done(b.Finder.Join(ctx, r))
 }
 
 // PreviewLeave serves an operator who cannot read the executor's folder.

@@ -48,7 +48,7 @@ func TestOnlyARemovalFreesAMembersID(t *testing.T) {
 		s.Must(leader.PreApprove(member.ID(), early.Public()))
 		leader.Enroll(member)
 
-		s.Equal(leader.SendJoinRequest(member.ID(), early, sim.Addr(100)), wire.CodeRefusedByRule)
+		s.Equal(leader.SendJoinRequest(member.ID(), early, sim.Addr(100)), wire.CodeOtherID)
 		s.Refused(leader.PreApprove(member.ID(), late.Public()), member.Name)
 		s.During(5*time.Second, leader.Lists(member), sim.Not(leader.Revokes(member)))
 
