@@ -108,8 +108,8 @@ func (r Record) IsVoter() bool {
 	return r.Mode == formation.Voter || (r.Mode == formation.Solitary && r.Established)
 }
 
-// MayChangeID reports whether no fleet counts on this machine's id.
-func (r Record) MayChangeID() bool { return !r.Established || r.Unapproved }
+// MayChangeID reports whether nothing counts on this machine's id: no fleet, and no state from its time as a voter.
+func (r Record) MayChangeID() bool { return !r.Established || (r.Unapproved && r.FormerVoter == nil) }
 
 // validate returns ErrRecord with the names of the invalid fields.
 func (r *Record) validate() error {

@@ -47,6 +47,14 @@ func TestAddedFieldAsksForAnUpgrade(t *testing.T) {
 	}
 }
 
+func TestInviteKeepsItsPool(t *testing.T) {
+	pool := sample()
+	pool.Labels, pool.Pool = map[string]string{"role": "render"}, true
+	if got, err := Parse(pool.Encode()); err != nil || !reflect.DeepEqual(got, pool) {
+		t.Errorf("Parse = %v, %v", got, err)
+	}
+}
+
 func TestStoredInviteHasNoKeyToTrust(t *testing.T) {
 	dir := t.TempDir()
 	if err := sample().Save(dir); err != nil {

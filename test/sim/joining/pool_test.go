@@ -2,6 +2,7 @@ package joining
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/membership/invite"
+	"pace-node/internal/node"
 	"pace-node/test/sim"
 )
 
@@ -247,5 +249,36 @@ func TestTwinsThatBootTogetherGetOneEntry(t *testing.T) {
 		}
 		p.staysOut(second, fleet.ObstacleRunning)
 		s.Now(first.Follows(p.voter))
+	})
+}
+
+func TestPoolMachineWaitsForItsName(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(conditions.InviteFailed.ID, conditions.JoinFailing.ID)
+		p := newPool(s)
+		p.render1.Stop()
+		s.Must(p.voter.AutoApprove(time.Hour))
+
+		var name atomic.Value
+		name.Store("localhost.localdomain")
+		m := s.Start(sim.Joining(p.invite), func(c *node.Config) {
+			c.HostName = func() string { return name.Load().(string) }
+		})
+		s.During(10*time.Minute, sim.Not(p.voter.Lists(m)))
+		s.Now(m.Reports(conditions.InviteFailed.ID))
+
+		name.Store("render1")
+		s.Within(comesBackWithin, m.Follows(p.voter))
+		s.Equal(m.ID(), p.render1.ID())
+	})
+}
+
+func TestRefusedTwinJoinsOnceItHasItsOwnName(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		p := newPool(s)
+		twin := p.boot("render1")
+		p.staysOut(twin, fleet.ObstacleRunning)
+		twin.Restart(sim.Named("render2"), sim.Joining(p.invite))
+		s.Within(comesBackWithin, twin.Follows(p.voter), p.voter.IsOK, p.holds(p.render1))
 	})
 }
