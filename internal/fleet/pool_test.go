@@ -15,11 +15,11 @@ func TestNameCannotSpellAnotherPool(t *testing.T) {
 
 func TestPoolsInviteNeedsALabel(t *testing.T) {
 	s := newFleet(t)
-	must(t, s, cmd(Announce{ID: id(0), Format: Format}))
 	pool := Invite{Hash: inviteHash(0), Expires: 10, Uses: maxPoolUses, Pool: true}
-	refused(t, s, cmd(CreateInvite{Invite: pool}))
 	pool.Labels = labels(1, 1)
 	must(t, s, cmd(CreateInvite{Invite: pool}))
+	pool.Hash, pool.Labels = inviteHash(1), nil
+	refused(t, s, cmd(CreateInvite{Invite: pool}))
 }
 
 func TestOnlyTheLatestReplacedKeysStayRevoked(t *testing.T) {

@@ -26,7 +26,7 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 	signedLabels := &LabelChange{Signed: "secret", Writes: []string{"00"}}
 
 	pool := labels(1, 1)
-	pooled := NewMember{ID: PoolID("fleet", pool, "pooled"), Key: key(100), Name: "pooled", Labels: pool, Format: Format}
+	pooled := NewMember{ID: PoolID("fleet", pool, "pc"), Key: key(100), Name: "pc", Labels: pool, Format: Format}
 
 	commands := []Command{
 		admit(n), admitWithKey(n, k), invite(0, 1), useInvite(0, n, 1), dissolve("fleet", "other", k, n, 0),
@@ -39,7 +39,9 @@ func commandsFor(n, variant int, attempt uint64) []Command {
 		Remove{Machines: both, NamedBySecrets: []string{id(n)}},
 		Leave{ID: id(n)},
 		Approve{Member: pooled, Pool: pool},
-		Rekey{ID: pooled.ID, OldKey: key(100 + n), Key: key(101 + variant), Format: Format, Pool: pool, Source: "secret"},
+		Rekey{
+			ID: pooled.ID, OldKey: key(100 + n), Key: key(101 + variant), Format: Format, Pool: pool, Source: "secret",
+		},
 		AddRival{ID: pooled.ID, Key: key(100 + variant)},
 		SetRole{ID: id(n), Role: Roles[variant%len(Roles)]},
 		Announce{ID: id(n), Name: text(50 * variant), Format: variant},

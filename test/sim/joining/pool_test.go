@@ -185,7 +185,8 @@ func TestEntryThatHasChangedGetsNoNewKey(t *testing.T) {
 			p.staysOut(next, obstacle)
 			s.Equal(p.usesSpent(), 1)
 
-			p.typeAdvice(map[fleet.Obstacle]int{fleet.ObstacleRelabeled: 75}[obstacle]) // A label waits for its machine.
+			// A label waits for its machine, which is off.
+			p.typeAdvice(map[fleet.Obstacle]int{fleet.ObstacleRelabeled: 75}[obstacle])
 			s.Within(2*time.Minute, next.Follows(p.voter), sim.Not(p.voter.HasProblem(conditions.CannotReplace)))
 		})
 	}
