@@ -69,5 +69,5 @@ type BackupPart struct {
 // RecoverVoter is a voter that a recovery would demote.
 type RecoverVoter struct {
 	Machine Machine `json:"machine"`
-	HeardMS *int64  `json:"heard_ms"` // null: not heard since this node started
+	HeardMS *int64  `json:"heard_ms"` // null: unknown
 }

@@ -70,7 +70,7 @@ func goneLearners(s *session.Session, f *session.Fleet, words []string, request 
 		return nil, err
 	}
 	if stale.ListenedMS < request.ForMS {
-		s.UI.Note("the leader started %s and counts absences only from then", ui.Ago(api.Millis(stale.ListenedMS)))
+		s.UI.Note("the voters have counted absences for only %s", ui.Duration(api.Millis(stale.ListenedMS)))
 	}
 
 	learners := slicesx.Filter(selected, session.IsLearner)

@@ -155,6 +155,9 @@ func (r *Replica) commitPause(ctx context.Context) error {
 			_, isEarlier := slices.BinarySearch(earlier, id)
 			return !isEarlier
 		})
+		if len(fresh) > 0 {
+			m.Seen.RestartAbsences() // The voter has also lost which machines it saw in that time.
+		}
 		group := fmt.Sprint(r.Opened.Unix()) // The witnesses of one loss share one entry.
 		for ids := range slices.Chunk(fresh, witnessesPerCommand) {
 			entry := fleet.AuditMany{What: fleet.ActionChangesLost, Group: group, Machines: ids}

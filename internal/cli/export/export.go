@@ -123,7 +123,7 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 			sshName = m.ID
 			s.UI.Note("%s is listed as %s, because its name is not a plain word, or is taken", f.Name(m), name)
 		}
-		if format == ansibleOverVoters {
+		if format == ansibleOverVoters || address == "" {
 			address = sshName + sshconfig.Suffix
 		}
 		machines = append(machines, listedMachine{id: m.ID, name: name, address: address,
@@ -142,9 +142,10 @@ func Print(s *session.Session, f *session.Fleet, words []string, format, metrics
 	return err
 }
 
-// withOwnAddress keeps the members that Ansible can safely connect to, at the address that the leader has seen.
+// withOwnAddress keeps the members that Ansible can safely connect to, at the address that the voters have seen.
 // An address that a machine only claims is never used: birch could claim cedar's, and birch's play would run on cedar.
-// Machines that share an address, as behind NAT, are left out, because their plays could also reach the wrong machine.
+// Machines that share an address or are behind NAT are left out, because their plays could reach the wrong machine.
+// An offline machine without a known address stays, so that its play does not succeed by skipping it.
 func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
 	users := map[string]int{} // how many machines have each address
 	for _, m := range all {
@@ -155,12 +156,19 @@ func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Me
 
 	return slicesx.Filter(members, func(m session.Member) bool {
 		switch address := m.ConnectsFrom; {
+		case address == "" && m.Arrived && m.Status == api.Offline:
+			out.Note("%s is listed as with --format=%s, because no voter knows its address",
+				f.Name(m), ansibleOverVoters)
+			return true
 		case address == "":
 			out.Note("%s is left out, because the leader has not heard from it yet", f.Name(m))
 		case !isPlainAddress(address):
 			out.Note("%s is left out, because its address %s works only on the leader", f.Name(m), address)
 		case users[address] > 1:
 			out.Note("%s is left out, because %d machines connect from %s", f.Name(m), users[address], address)
+		case m.BehindNAT:
+			out.Note("%s is left out, because it connects through a router or proxy at %s. "+
+				"To reach it through a voter, use --format=%s", f.Name(m), address, ansibleOverVoters)
 		default:
 			return true
 		}
@@ -168,18 +176,18 @@ func withOwnAddress(out *ui.Console, f *session.Fleet, members, all []session.Me
 	})
 }
 
-// scrapeAddress returns the address that the leader has seen, or else the one that the machine has claimed.
-// A new leader has never seen a dead machine, which must stay a target to raise an alert. A scrape changes nothing, so
-// a false claim gives only false metrics for that machine, which it could send anyway.
+// scrapeAddress returns the address that the voters have seen, or else the one that the machine has claimed.
+// A restored voter has never seen a dead machine, which must stay a target to raise an alert. A scrape changes nothing,
+// so a false claim gives only false metrics for that machine, which it could send anyway.
 func scrapeAddress(m session.Member) string {
-	if isPlainAddress(m.ConnectsFrom) {
+	if isPlainAddress(m.ConnectsFrom) && !m.BehindNAT {
 		return m.ConnectsFrom
 	}
 	host, _, _ := net.SplitHostPort(m.Endpoints.Fleet)
 	return host
 }
 
-// withScrapeAddress leaves out the learners at whose address another online machine may answer, as behind NAT.
+// withScrapeAddress leaves out the learners at whose address a router or another online machine may answer.
 // A voter stays even if a container on it is a machine too, because the leader exports the fleet's verdict.
 func withScrapeAddress(out *ui.Console, f *session.Fleet, members, all []session.Member) []session.Member {
 	users := map[string][]string{} // the ids of the online machines at each address
@@ -194,6 +202,8 @@ func withScrapeAddress(out *ui.Console, f *session.Fleet, members, all []session
 		switch address := scrapeAddress(m); {
 		case !isPlainAddress(address):
 			out.Note("%s is left out, because it has no usable address", f.Name(m))
+		case m.Role == fleet.RoleLearner && m.BehindNAT:
+			out.Note("%s is left out, because it connects through a router or proxy at %s", f.Name(m), m.ConnectsFrom)
 		case m.Role == fleet.RoleLearner && slices.ContainsFunc(users[address], isAnother):
 			out.Note("%s is left out, because another machine connects from %s", f.Name(m), address)
 		default:

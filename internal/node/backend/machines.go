@@ -143,7 +143,7 @@ func (b *Backend) describeAll(
 				describeRollout(&m, &out)
 			}
 			if readers == forAdministrators {
-				out.Facts = b.facts.of(m.Key).facts
+				out.Facts = b.Manager.Seen.Of(m.Key).Facts
 			}
 			if readers == forAdministrators && (out.BundleFailed || out.Activity != "") {
 				out.LastLine = b.Rollout.LastLine(status.Fleet, &m)
@@ -171,6 +171,7 @@ func (b *Backend) memberStatus(status *membership.Status, m *fleet.Member) api.M
 	// So a learner reports every machine as arrived.
 	selfIsLearner := status.Replica.Learner != nil
 	arrived := !m.Awaited || selfIsLearner
+	contact := b.Manager.LastContact(*m)
 	out := api.MemberStatus{
 		ID: m.ID, Key: m.Key.String(), Name: m.Name, SharedName: status.Fleet.IsSharedName(m.Name),
 		Labels: m.Labels, Role: m.Role, Self: m.ID == b.Env.ID,
@@ -178,8 +179,12 @@ func (b *Backend) memberStatus(status *membership.Status, m *fleet.Member) api.M
 		Endpoints: m.Endpoints, Provisioning: provisioningText(m.Provision),
 		ProvisioningError: m.Provision.LastError,
 		Arrived:           arrived, ApprovedAt: m.ApprovedAt, ApprovedMS: ageMS(m.ApprovedAt), ApprovedBy: m.ApprovedBy,
-		Status: api.Offline, HeardMS: api.MillisecondsSince(b.Manager.LastSeen(*m)),
-		System: b.facts.of(m.Key).facts.System(), ConnectsFrom: connectsFrom(status, b.sources.of(m.ID)),
+		Status: api.Offline, HeardMS: api.MillisecondsSince(contact.At),
+		System: b.Manager.Seen.Of(m.Key).Facts.System(),
+	}
+	if !selfIsLearner {
+		out.ConnectsFrom = contact.Host
+		out.BehindNAT = contact.BehindNAT
 	}
 	if m.Role == fleet.RoleLearner {
 		out.Endpoints.Raft = b.Manager.PromotionEndpoint(*m)

@@ -6,7 +6,6 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
-	"pace-node/internal/format/wire"
 )
 
 // ListStale returns the members that have been offline for a while, as far as the connected voters can tell.
@@ -21,13 +20,11 @@ func (b *Backend) ListStale(ctx context.Context, from api.Sender, r api.StaleReq
 	}
 
 	status := b.Manager.Status()
-	// This node knows who was online only since it opened the replica.
-	out := api.StaleList{ListenedMS: time.Since(status.Replica.Opened).Milliseconds()}
+	out := api.StaleList{ListenedMS: b.Manager.Seen.Clock().Milliseconds()}
 	out.Blockers = status.Fleet.Blockers()
 
 	for member := range status.Fleet.Members() {
-		silent := offlineMS(member, b.Manager.LastSeen(member), out.ListenedMS)
-		if member.ID != b.Env.ID && silent >= r.ForMS {
+		if member.ID != b.Env.ID && b.Manager.Absence(member).Milliseconds() >= r.ForMS {
 			out.IDs = append(out.IDs, member.ID)
 		}
 		if member.Deployment.Hold.At(time.Now().Unix()).On {
@@ -49,23 +46,4 @@ func (b *Backend) onlineFor(member fleet.Member) time.Duration {
 		return 0
 	}
 	return min(session.Age(), time.Since(term.Began))
-}
-
-// offlineMS returns for how many milliseconds a member has certainly been offline. seen is when this node last saw the
-// member, or the zero time. listenedMS is for how long this node has listened.
-func offlineMS(member fleet.Member, seen time.Time, listenedMS int64) int64 {
-	approvalIsDated := member.ApprovedAt >= int64(wire.EarliestCreated) // Otherwise the leader's clock was not set.
-	sinceApproval := max(ageMS(member.ApprovedAt), 0)
-
-	switch {
-	case !seen.IsZero():
-		// Count no time before this node's start. After a long outage of the voters, every machine would be stale.
-		return min(listenedMS, time.Since(seen).Milliseconds())
-	case !approvalIsDated:
-		return listenedMS
-	case member.Awaited: // The fleet's state proves that it has never connected since its approval.
-		return sinceApproval
-	default: // It may have joined through another voter, long after this node's start.
-		return min(listenedMS, sinceApproval)
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"pace-node/internal/cli"
 	"pace-node/internal/format/wire"
@@ -54,7 +55,7 @@ func TestLearnerCannotSendAnsibleToAnotherMachine(t *testing.T) {
 		s.Equal(inventory(s, voter), want)
 		s.Equal(inventory(s, voter, "lab"), map[string]string(nil))
 
-		// A new leader has not heard from the database, and knows only the address that it claims.
+		// A new leader knows where the database was, too.
 		leader.HandOver(voter)
 		s.Soon(func() bool { return len(inventory(s, voter)) == 2 })
 		s.Must(voter.Connect(lab.PrivateKey(), db.Addr).Call(wire.MethodAnnounce, sim.JSON(announcement)))
@@ -77,7 +78,71 @@ func TestFormerLeaderDoesNotListAnOldAddress(t *testing.T) {
 		laptop.Stop()
 		second.HandOver(first)
 		s.Soon(func() bool { return inventory(s, first)[second.Name] != "" })
-		s.Equal(inventory(s, first)[laptop.Name], "")
+		s.Equal(inventory(s, first)[laptop.Name], laptop.Addr.String())
+	})
+}
+
+func TestOfflineMachineStaysInTheInventory(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, laptop := s.Pair()
+		laptop.Stop()
+		laptop.Addr = sim.Addr(100)
+		s.Soon(laptop.Start().Follows(voter))
+		laptop.Stop()
+		time.Sleep(time.Second)
+
+		cutPower(s, voter)
+		s.Equal(inventory(s, voter)[laptop.Name], laptop.Addr.String())
+		voter.Restart()
+		s.Equal(inventory(s, voter)[laptop.Name], laptop.Addr.String())
+
+		// A backup has no addresses.
+		s.Soon(voter.Leads)
+		backup := voter.Backup()
+		voter.Stop()
+		spare := s.New()
+		s.Must(spare.Restore(backup))
+		s.Soon(spare.Start().Leads)
+		s.Equal(inventory(s, spare)[laptop.Name], laptop.Name+".pace")
+	})
+}
+
+// cutPower restarts a voter without what it saves when it stops.
+func cutPower(s *sim.Sim, voter *sim.Machine) {
+	image := voter.Image()
+	voter.Crash()
+	s.Soon(voter.SetDisk(image).Start().Leads)
+}
+
+func TestMachineAloneBehindNATIsLeftOut(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		voter, kiosk := s.Pair()
+		kiosk.Stop()
+		from := sim.Addr(100)
+		connect := func(local string) {
+			client := voter.Connect(kiosk.PrivateKey(), from)
+			hello := wire.Hello{
+				ID: kiosk.ID(), FleetID: voter.FleetID(), Wire: []int{wire.ProtocolVersion},
+				Endpoints: sim.Endpoints(kiosk.Addr), Local: local,
+			}
+			s.Must(client.Call(wire.MethodHello, sim.JSON(hello)))
+			client.Close()
+			s.Soon(sim.Not(voter.Sees(kiosk)))
+		}
+		wantListedAt := func(address string) {
+			s.Helper()
+			s.Equal(inventory(s, voter)[kiosk.Name], address)
+			s.Equal(targets(s, voter)[kiosk.Name], address)
+		}
+
+		connect(from.String()) // Control: that is its second address, as in a VPN.
+		wantListedAt(from.String())
+		connect("")
+		wantListedAt("")
+		connect(kiosk.Addr.String())
+		wantListedAt("")
+		voter.Restart()
+		wantListedAt("")
 	})
 }
 

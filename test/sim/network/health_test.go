@@ -206,8 +206,9 @@ func TestOfflineMembersAreListed(t *testing.T) {
 		s.Equal(offlineFor(5*time.Minute), slices.Sorted(slices.Values([]string{stopped.ID(), neverArrived.ID()})))
 		s.Equal(len(offlineFor(time.Hour)), 0)
 
-		a.Restart() // A new leader knows only the time of each approval.
+		a.Restart()
 		time.Sleep(time.Minute)
-		s.Equal(offlineFor(5*time.Minute), []string{neverArrived.ID()})
+		s.Equal(offlineFor(15*time.Minute), []string{stopped.ID()})
+		s.Equal(len(offlineFor(10*time.Minute)), 2)
 	})
 }
