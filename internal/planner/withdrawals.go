@@ -43,13 +43,12 @@ func areRemovals(changes []fleet.Change) bool {
 
 // findWithdrawal describes a machine that has no bundle to run, and has lost a secret.
 func (p *Plan) findWithdrawal(m *machine) finding {
-	_, connected := p.observed.Contacts[m.ID]
 	switch {
 	case !m.mustWithdraw():
 		return finding{outcome: OutcomeApplied}
 	case m.Deployment.Hold.On || m.Deployment.LocalHold.On:
 		return finding{outcome: OutcomeHeld}
-	case !connected && !p.observed.Settling:
+	case p.observed.isOffline(m.ID):
 		return finding{outcome: OutcomeOffline}
 	case m.CannotWithdraw || (!m.Answers && m.Problem != ""):
 		return finding{outcome: OutcomeSkipped}
