@@ -143,7 +143,7 @@ func (m *FSM) pinNextLeader(seen Fleet) {
 
 // Invite sets the pin of an invite. seed is an address of the invite's fleet, or "".
 // A nil pin ends the invite. If --fleet-id is set, that pin stays in force, so an invite never widens it.
-// approved says that the fleet has accepted the invite. This machine then asks that fleet again, even if an
+// approved says that the fleet has accepted the invite. This machine then asks that fleet at once, even if an
 // earlier join request was rejected or got no answer.
 func (m *FSM) Invite(pin *Pin, seed string, approved bool) {
 	m.invitePin = pin
@@ -156,6 +156,7 @@ func (m *FSM) Invite(pin *Pin, seed string, approved bool) {
 	if approved {
 		delete(m.avoid.rejected, pin.FleetID)
 		delete(m.avoid.abandoned, pin.FleetID)
+		m.request.retryAt = m.now
 	}
 }
 

@@ -206,6 +206,22 @@ func TestNewLeaderWaitsForTheOldMachine(t *testing.T) {
 	})
 }
 
+// The machine has found the fleet by a beacon, so its join request has failed many times while the leader waited.
+func TestMachineJoinsAsSoonAsItHasTheEntry(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(conditions.InviteFailed.ID, conditions.JoinFailing.ID)
+		p := newPool(s)
+		p.render1.Stop()
+		for range 3 {
+			p.voter.Restart()
+			m := p.render1.Reimage()
+			s.Soon(p.holds(m))
+			s.Within(time.Second, m.Follows(p.voter))
+			m.Stop()
+		}
+	})
+}
+
 func TestOnlyThePoolsValidInviteTakesAnEntry(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow(conditions.InviteFailed.ID)
