@@ -109,7 +109,7 @@ func TestOfflineMachineStaysInTheInventory(t *testing.T) {
 
 // cutPower restarts a voter without what it saves when it stops.
 func cutPower(s *sim.Sim, voter *sim.Machine) {
-	image := voter.Image()
+	image := voter.Disk()
 	voter.Crash()
 	s.Soon(voter.SetDisk(image).Start().Leads)
 }

@@ -77,7 +77,7 @@ func TestPowerCutKeepsALongAbsenceAndItsEnd(t *testing.T) {
 		time.Sleep(7 * time.Hour)
 		visit(s, laptop, voter)
 
-		image := voter.Image() // A simulated crash still saves the files.
+		image := voter.Disk() // A simulated crash still saves the files.
 		voter.Crash()
 		s.Soon(voter.SetDisk(image).Start().Leads)
 		cleanUp(s, voter)
