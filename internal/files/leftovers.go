@@ -22,6 +22,7 @@ func (w *work) findLeftovers() (paths []string) {
 		isRootsFolder := found.Kind == ledger.Other && !found.Shared // A user could be hiding her file.
 		if err == nil && (found.Kind == ledger.Nothing || isRootsFolder) {
 			delete(w.ledger.Leftovers, path)
+			delete(w.ledger.Stranded, path)
 		} else if listed := w.routes.listedAs(found.Route); listed == "" || listed == path {
 			paths = append(paths, path)
 		}

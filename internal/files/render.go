@@ -35,6 +35,8 @@ type Target struct {
 	Wants []ledger.Want `json:"wants"`
 
 	Variables []string `json:"-"` // the machine's values, for its scripts; only Render sets them
+
+	HasRejoined bool `json:"-"` // see ledger.Pass
 }
 
 // Render reads the list of the bundle in dir, selects a machine's entries, and runs their templates.

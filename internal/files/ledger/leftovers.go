@@ -5,6 +5,16 @@ package ledger
 
 import "slices"
 
+// whyStranded explains a leftover of Pass.HasRejoined.
+const whyStranded = "the machine has joined again with other labels or another id"
+
+// Stranded is what the ledger has known about a leftover of Pass.HasRejoined. Once the machine has its labels again,
+// that file must not become its own original, or no later change could take it back.
+type Stranded struct {
+	Content  Content  `json:"content"`
+	Original Original `json:"original"`
+}
+
 // whyLeftover returns why the path has a leftover after a step that takes it off the list, or "".
 // after is what the path holds then.
 func whyLeftover(r Record, step Step, after Content) string {
@@ -37,9 +47,23 @@ func (l *Ledger) Note(path string, step Step) {
 		delete(l.FormerTraces, path)
 	}
 
+	if step.Strands && step.WhyLeftover != "" {
+		l.Stranded[path] = Stranded{Content: step.Record.Good.Content, Original: step.Record.Original}
+	}
 	if step.WhyLeftover != "" {
 		l.Leftovers[path] = step.WhyLeftover
 	} else if step.Changes() || step.Record.isPlaced() {
 		delete(l.Leftovers, path)
 	}
+}
+
+// reclaim returns the record of a path that has succeeded, with the original from before its file was stranded.
+// If somebody has edited that file meanwhile, the edit stays the original.
+func (l *Ledger) reclaim(path string, r Record) Record {
+	stranded, isStranded := l.Stranded[path]
+	if isStranded && r.Original.IsLeftover && r.Original.content() == stranded.Content {
+		r.Original = stranded.Original
+	}
+	delete(l.Stranded, path)
+	return r
 }
