@@ -32,7 +32,15 @@ type Report struct {
 
 	// Lost is set if the machine has had a later attempt than Attempt. The other fields then describe that later one.
 	Lost *LostAttempt `json:"lost,omitempty"`
+	// AppliedName needs View.CanStoreAppliedNames. If it is set, the other fields are ignored.
+	AppliedName *string `json:"applied_name,omitempty"`
 }
+
+// appliedNameFormat is the first format that has Deployment.AppliedName.
+const appliedNameFormat = 3
+
+// CanStoreAppliedNames reports whether every member can read a Report with an AppliedName.
+func (v *View) CanStoreAppliedNames() bool { return v.WriteFormat() >= appliedNameFormat }
 
 // Shortened returns the report with its texts as the state stores them.
 func (r Report) Shortened() Report {
@@ -43,6 +51,9 @@ func (r Report) Shortened() Report {
 
 	r.Unable = fit(r.Unable, MaxOutcomeError)
 	r.Unhealthy = fit(r.Unhealthy, maxDetail)
+	if r.AppliedName != nil {
+		r.AppliedName = new(fit(*r.AppliedName, MaxName))
+	}
 	if r.Lost != nil {
 		r.Lost = new(*r.Lost)
 		r.Lost.ID = fit(r.Lost.ID, maxDetail)
@@ -93,6 +104,8 @@ func (c RecordReports) apply(tx *transaction) *refusal {
 		deployment := &m.Deployment
 		unfinished := deployment.State.Open() || deployment.AwaitsReboot()
 		switch {
+		case report.AppliedName != nil:
+			deployment.AppliedName = *report.AppliedName
 		case report.Attempt == 0 && report.Lost == nil:
 			tx.recordHealth(r, &m, report)
 		case report.Attempt != deployment.Attempt: // The report is about an earlier attempt.

@@ -45,14 +45,18 @@ func TestAHelpersTroubleHasOneWayOutUnlessTheMachineIsHeld(t *testing.T) {
 	}
 }
 
-func TestEachWarningOfAMachineThatIsUpToDateHasAFinding(t *testing.T) {
-	for _, m := range []api.MemberStatus{
-		{Drift: "/etc/motd"}, {AppliedName: "birch"},
-	} {
-		m.Configuration = planner.UpToDate
-		if got := All(&m); got.State.Tone != Warn || len(got.Findings) != 1 {
-			t.Errorf("%+v", got)
-		}
+func TestDriftOfAMachineThatIsUpToDateHasAFinding(t *testing.T) {
+	m := api.MemberStatus{Configuration: planner.UpToDate, Drift: "/etc/motd"}
+	if got := All(&m); got.State.Tone != Warn || len(got.Findings) != 1 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestRenameIsOneFindingWithAnAction(t *testing.T) {
+	m := api.MemberStatus{Configuration: planner.Outdated, AppliedName: "birch"}
+	m.ConfigurationError = m.ExplainRename()
+	if got := All(&m).Findings; len(got) != 1 || got[0].Action.Name != Apply {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -45,10 +45,11 @@ func findings(m *api.MemberStatus) (found []Finding) {
 		return &found[len(found)-1]
 	}
 
-	// A hold and old values have their own findings, which then give the cause.
+	// A hold, old values and a rename have their own findings, which then give the cause.
 	cause := Cause(m)
 	showsHold := m.Configuration == planner.Held && m.Hold != nil
-	if cause != "" && cause != m.ValuesOutdated && !showsHold {
+	hasOwnFinding := cause == m.ValuesOutdated || cause == m.ExplainRename()
+	if cause != "" && !hasOwnFinding && !showsHold {
 		title := Configuration(m.Configuration)
 		title.Text = "Configuration " + title.Text
 		found = append(found, Finding{ID: "cause", Title: title, Text: cause, Action: Retry(m)})

@@ -67,10 +67,6 @@ func State(m *api.MemberStatus) Words {
 		state.Text = "drifted; " + state.Text
 	}
 
-	// A new name is no warning with a command, because the machine may have taken another's name.
-	if m.Configuration == planner.UpToDate && m.Drift == "" && m.AppliedName != "" {
-		state = Words{state.Text + ", but renamed", Warn}
-	}
 	if m.LabelMismatch != nil {
 		state.Text += "; labels differ"
 	}

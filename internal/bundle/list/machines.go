@@ -6,6 +6,7 @@ package list
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -68,15 +69,20 @@ func (l List) Find(name string) (Listed, bool) {
 //   - Under the same name as before, its labels are the operator's choice.
 //   - Under a changed name, it needs exactly the listed labels. So a hacked role=web machine cannot become dev1, which
 //     is listed with role=dev. Its former name must have left the list too, or it would lose its own values.
+//   - A rollback must not list it under a name that it had then. That error is ErrRenamedSince.
 //
 // For missing labels, the error is an *UnlabeledError. The list cannot assign the labels itself: a hacked member could
 // take a listed name, and get that name's secrets.
 func (l List) CheckClaimedName(m Machine) error {
 	listed, isListed := l.Find(m.Name)
 	_, wasListed := l.Find(m.FormerName)
+	_, restoresListed := l.Find(m.RestoredName)
 	missing := maps.Clone(listed.Labels)
 
 	switch {
+	case restoresListed && CompareNames(m.RestoredName, m.Name) != 0:
+		return fmt.Errorf("%w, which lists it as %s; to restore those files, push them with the name %s in pace.yaml",
+			ErrRenamedSince, m.RestoredName, m.Name)
 	case !m.HadBundle:
 		maps.DeleteFunc(missing, func(key, _ string) bool { return m.Labels[key] != "" })
 	case CompareNames(m.FormerName, m.Name) == 0:
@@ -96,6 +102,9 @@ func (l List) CheckClaimedName(m Machine) error {
 	}
 	return &UnlabeledError{Name: listed.Name, Labels: missing}
 }
+
+// ErrRenamedSince says that a rollback would give a machine the values of another name, or only the shared ones.
+var ErrRenamedSince = errors.New("it was renamed after the restored push")
 
 // UnlabeledError says that a machine lacks labels that the list expects it to have.
 type UnlabeledError struct {
