@@ -284,6 +284,7 @@ func (d *Deployment) forgetBundle() {
 
 	d.AttemptCertificate = Certificate{}
 	d.JoinedAfter = 0
+	d.AppliedName = ""
 }
 
 // recordLoss records that m has lost its bundle. boot is the Report.Boot with which it has reported that.

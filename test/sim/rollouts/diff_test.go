@@ -193,7 +193,7 @@ func TestHackedMachineCannotForgeAnotherMachinesDiff(t *testing.T) {
 		for _, name := range []string{voter.Name, voter.Name + " and 7 more"} {
 			hacked.Restart(hacked.configure, sim.Named(name))
 			s.until(time.Minute, func() bool { return s.status(hacked).Name == name })
-			s.wantState(planner.UpToDate, hacked)
+			s.wantState(planner.Outdated, hacked)
 			s.Equal(slices.Contains(headingsOver(diffWithLie(), "forged"), name), false)
 		}
 	})
