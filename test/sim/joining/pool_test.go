@@ -215,8 +215,10 @@ func TestMachineJoinsAsSoonAsItHasTheEntry(t *testing.T) {
 		for range 3 {
 			p.voter.Restart()
 			m := p.render1.Reimage()
-			s.Soon(p.holds(m))
-			s.Within(time.Second, m.Follows(p.voter))
+			for deadline := time.Now().Add(time.Minute); !p.holds(m)() && time.Now().Before(deadline); {
+				time.Sleep(50 * time.Millisecond) // Soon's steps are longer than the delay.
+			}
+			s.Within(200*time.Millisecond, m.Follows(p.voter))
 			m.Stop()
 		}
 	})
