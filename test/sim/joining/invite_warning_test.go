@@ -77,3 +77,13 @@ func TestBothSidesSayWhyAnInviteIsRefused(t *testing.T) {
 		})
 	}
 }
+
+// With a plain invite in its image, each re-imaged machine of a pool would join under a new id.
+func TestAdviceReplacesAPoolsInviteWithAnother(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		p := newPool(s)
+		second := p.voter.AddVoter()
+		s.Must(p.voter.Demote(p.voter))
+		s.Soon(second.Leads, second.HasProblem(inviteEnding, "--pool", "--label=role=render"))
+	})
+}
