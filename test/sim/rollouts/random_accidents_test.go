@@ -73,7 +73,8 @@ func (s *scenario) runRandom() {
 			m, _ := s.view.Member(h.ID())
 			now := s.storedLabels(h)
 			leftStaging := s.ci != nil && old["env"] == "staging" && now["env"] != "staging"
-			if m.ID != "" && m.Deployment.Attempt == was.Deployment.Attempt && !leftStaging && !maps.Equal(now, old) {
+			isIdle := s.hasEntry(h) && m.Key == was.Key && m.Deployment.Attempt == was.Deployment.Attempt
+			if isIdle && !leftStaging && !maps.Equal(now, old) {
 				s.Fatalf("without an attempt, the labels on %s have changed from %v to %v", h.Name, old, now)
 			}
 		}

@@ -88,7 +88,10 @@ func (s *scenario) editInventory() {
 func (s *scenario) deliverFile(file inventoryFile) *command {
 	r := &s.inventory
 	file = maps.Clone(file)
-	maps.DeleteFunc(file, func(h *host, _ fileRow) bool { return !s.view.IsMember(h.ID(), h.Key()) })
+	maps.DeleteFunc(file, func(h *host, _ fileRow) bool {
+		_, listed := s.view.Member(h.ID())
+		return !listed
+	})
 	r.versions = append(r.versions, file)
 	r.isDue = true
 

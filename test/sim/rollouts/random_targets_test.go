@@ -23,10 +23,19 @@ import (
 // comparisons counts how often a check had something to compare, by its subject.
 type comparisons map[string]int
 
+// manyScenarios is enough scenarios for the rarer events to happen.
+const manyScenarios = 20
+
 // wantAll fails if several scenarios have never compared one of the subjects. A single one may lack a helper or voters.
 func (c comparisons) wantAll(t *testing.T, more ...string) {
 	t.Log("compared:", c)
-	for _, subject := range append(more, "files", "labels", "secrets", "values", "voters") {
+	subjects := append(more, "files", "labels", "secrets", "values", "voters", "new disks")
+	if c["scenarios"] >= manyScenarios {
+		for _, situation := range []string{"elections", "pushes", "restores", "partitions"} {
+			subjects = append(subjects, "re-images during "+situation)
+		}
+	}
+	for _, subject := range subjects {
 		if c["scenarios"] > 1 && c[subject] == 0 {
 			t.Errorf("no scenario has compared any %s", subject)
 		}
@@ -42,7 +51,7 @@ func (s *scenario) checkClaims(leader *host) {
 	s.Must(err)
 	for _, h := range s.hosts {
 		i := slices.IndexFunc(list.Members, func(m api.MemberStatus) bool { return m.ID == h.ID() })
-		if i < 0 {
+		if i < 0 || !s.hasEntry(h) {
 			continue
 		}
 		shown := &list.Members[i]
@@ -108,6 +117,9 @@ func (s *scenario) checkTarget(h *host, shown *api.MemberStatus) {
 		delete(files, motd)
 	}
 	s.compare(h, "its disk has", "files", got, files)
+	if image := s.images[h]; image != nil && image.boots > 1 {
+		s.compared["new disks"]++
+	}
 }
 
 func (s *scenario) wantInputs(h *host, where string, got, want inputs) {

@@ -43,6 +43,7 @@ type scenario struct {
 	ci        *bundletest.Key // is limited to staging; nil if the fleet has none
 	helper    randomHelper
 	inventory randomInventory
+	images    map[*host]*image // of the hosts that belong to a pool
 
 	unsigned  []string         // the ids of the hosts with a label from before the signing key
 	formerIDs map[*host]string // of the machines that hosts have replaced
@@ -137,6 +138,7 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 		meantFor: map[string][]fleet.Selector{}, broken: map[string][]victim{},
 		heldUntil: map[*host]time.Time{}, stagingFirst: map[string]bool{},
 		helper: randomHelper{voters: map[*host]bool{}}, formerIDs: map[*host]string{},
+		images:  map[*host]*image{},
 		checked: map[*host]checkpoint{}, recoveries: recoveries{lostPushes: map[int64]bool{}},
 	}
 	s.voters = slices.Clone(s.hosts)
@@ -149,8 +151,12 @@ func newScenario(base *sim.Sim, seed uint64) *scenario {
 	s.view = s.leader().View()
 	s.onScript = s.watchScript
 	s.UDP.Set(netsim.Knobs{Loss: oneOf(s, 0, 0.2, 0.5), MaxDelay: 50 * time.Millisecond})
-	for range 3 + s.random.IntN(3) {
-		s.invite()
+	for i := range 3 + s.random.IntN(3) {
+		if i%2 == 1 && seed%7 != 6 {
+			s.addToPool()
+		} else {
+			s.invite()
+		}
 	}
 	s.wait(5 * time.Second)
 	s.obeyFirewalls()
@@ -215,15 +221,23 @@ func (s *scenario) rest() {
 	}
 }
 
+func (s *scenario) randomLabels() map[string]string {
+	return map[string]string{"role": oneOf(s, "web", "web", "db"), "env": oneOf(s, "staging", "prod")}
+}
+
 func (s *scenario) invite() {
-	labels := map[string]string{"role": oneOf(s, "web", "web", "db"), "env": oneOf(s, "staging", "prod")}
+	labels := s.randomLabels()
 	invite, err := api.CreateInvite.Call(s.Context(), s.leader().API().AsAdmin,
 		api.InviteRequest{Seconds: 24 * 3600, Uses: 1, Labels: labels})
 	if err != nil {
 		return
 	}
 	s.recoveries.backup = nil // It lacks the new host.
-	h := s.boot(joinWith(invite.Invite))
+	s.prepareInvited(s.boot(joinWith(invite.Invite)), labels)
+}
+
+// prepareInvited does what "pacectl join" adds to --join, and chooses how fast the host is.
+func (s *scenario) prepareInvited(h *host, labels map[string]string) {
 	s.Must(trust.Locate(h.Dir).ExpectLabels(s.leader().FleetID(), labels))
 	s.trust(h).slowDown(oneOf(s, applyTime, applyTime, applyTime, time.Minute))
 }
@@ -247,6 +261,9 @@ func (s *scenario) runRandomSteps() {
 		if _, faulty := s.faults[h]; !faulty && h.Running() && s.leader().Running() {
 			s.injectFault(h, oneOf(s, "power cut", "late address", "freeze", "partition", "full disk", "slow apply",
 				"leader change", "leader change", "invite"))
+		}
+		if s.random.IntN(5) == 0 {
+			s.reimageRandom()
 		}
 		if !s.noCommands && s.random.IntN(4) == 0 {
 			s.editByHand(oneOf(s, h, oneOf(s, s.hosts...)))

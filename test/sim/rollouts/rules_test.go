@@ -37,15 +37,16 @@ type trial struct {
 
 // record is what a host has run. site.mu guards it.
 type record struct {
-	trials     map[int64]*trial // by the executor's number of the attempt
-	last, good *trial           // never nil
-	role       string           // that its configuration was made for
-	failing    bool             // an attempt has failed since good
-	agreed     int64            // the last attempt to which ready has said yes
-	beforeHold int64            // the last attempt that may have begun before its latest local hold
-	placedAt   time.Time        // no later than when its files were last placed or reverted
-	seen       map[string]bool  // the changes that any script has seen
-	scripts    int              // how many have run
+	trials      map[int64]*trial // by the executor's number of the attempt
+	last, good  *trial           // never nil
+	overwritten []*trial         // those of its earlier disks
+	role        string           // that its configuration was made for
+	failing     bool             // an attempt has failed since good
+	agreed      int64            // the last attempt to which ready has said yes
+	beforeHold  int64            // the last attempt that may have begun before its latest local hold
+	placedAt    time.Time        // no later than when its files were last placed or reverted
+	seen        map[string]bool  // the changes that any script has seen
+	scripts     int              // how many have run
 }
 
 func (s *scenario) record(h *host) *record {
@@ -54,6 +55,10 @@ func (s *scenario) record(h *host) *record {
 		s.records[h] = &record{trials: map[int64]*trial{0: none}, last: none, good: none, seen: map[string]bool{}}
 	}
 	return s.records[h]
+}
+
+func (r *record) allTrials() []*trial {
+	return slices.AppendSeq(slices.Clone(r.overwritten), maps.Values(r.trials))
 }
 
 func (r *record) noteSuccess(state rootState) {
@@ -209,7 +214,7 @@ func (s *scenario) isOwnCanary(t, earlier *trial, name string) bool {
 
 	hasLeftStaging := false
 	for _, r := range s.records {
-		for _, other := range r.trials {
+		for _, other := range r.allTrials() {
 			hasWorked := other.bundle == change && !other.goodUntil.IsZero()
 			hasLeftStaging = hasLeftStaging || (hasWorked && other.labels["env"] != "staging")
 		}
@@ -293,13 +298,16 @@ func (s *scenario) observe() {
 				s.record(h).last.began = time.Now()
 			}
 		})
-		if faulty || !h.Running() || !s.view.IsMember(h.ID(), h.Key()) {
+		if faulty || !h.Running() || !s.hasEntry(h) {
 			s.troubled[h] = time.Now()
 		}
 
+		s.checkPoolEntry(h, before)
+
 		old, _ := before.Member(h.ID())
 		m, _ := s.view.Member(h.ID())
-		if m.Deployment.State.Failed() && !old.Deployment.State.Failed() && state.Status.Phase != messages.Failed {
+		isNewFailure := m.Deployment.State.Failed() && !old.Deployment.State.Failed()
+		if isNewFailure && s.hasEntry(h) && state.Status.Phase != messages.Failed {
 			s.Fatalf("%s has not failed, but is shown with %q", h.Name, m.Deployment.Error)
 		}
 		gotFirstPush := before.Rollout().NewestFor(&old) == nil && s.view.Rollout().NewestFor(&m) != nil
@@ -332,7 +340,7 @@ func (s *scenario) checkVerdict(c *command, began time.Time, p promise) {
 
 		var succeeded bool
 		s.locked(func() {
-			for _, t := range s.record(h).trials {
+			for _, t := range s.record(h).allTrials() {
 				succeeded = succeeded || (!t.goodUntil.Before(began) && p.isIn(t, &verdict))
 			}
 		})
@@ -366,6 +374,9 @@ func (s *scenario) checkStatus() {
 	s.checkLostPushes()
 
 	for _, h := range s.hosts {
+		if !s.hasEntry(h) {
+			continue
+		}
 		m := leader.Entry(h.Machine)
 		deployment := &m.Deployment
 		halfReverted := !deployment.HasBundle() && deployment.Attempt != 0
@@ -424,6 +435,11 @@ func (s *scenario) settle() {
 			moved = time.Now()
 			return false
 		}
+		var hasActed bool
+		if fix, hasActed = s.followPoolAdvice(); hasActed {
+			moved = time.Now()
+			return false
+		}
 		if fix = s.fixInventory(); fix != nil {
 			return false
 		}
@@ -439,7 +455,9 @@ func (s *scenario) settle() {
 		behind := func(m api.MemberStatus) bool {
 			return m.Configuration != planner.UpToDate || (awaitsRepairs && m.Drift != "")
 		}
-		if len(status.Members) == len(s.hosts) && !slices.ContainsFunc(status.Members, behind) {
+		isMissing := func(h *host) bool { return !s.hasEntry(h) }
+		hasAll := len(status.Members) == len(s.hosts) && !slices.ContainsFunc(s.hosts, isMissing)
+		if hasAll && !slices.ContainsFunc(status.Members, behind) {
 			if fix = s.assignDifferingLabel(); fix != nil {
 				return false
 			}
