@@ -25,8 +25,7 @@ func (f *loadedFolder) recordVariables(text []byte) {
 // Without a script, only a then command can: directly, or through a program that the bundle places.
 func (f *loadedFolder) readsVariable() func(variable string) bool {
 	hasScript := slices.ContainsFunc(f.entries, func(entry *tar.Header) bool {
-		return signed.IsScript(strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(entry.Name), ".ps1"), ".cmd")) &&
-			entry.Typeflag != tar.TypeDir
+		return signed.IsScriptOnAnySystem(entry.Name) && entry.Typeflag != tar.TypeDir
 	})
 	hasCommand := false
 	for _, entry := range f.written.Files {
