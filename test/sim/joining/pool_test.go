@@ -286,8 +286,9 @@ func TestPoolMachineWaitsForItsName(t *testing.T) {
 		s.During(10*time.Minute, sim.Not(p.voter.Lists(m)))
 		s.Now(m.Reports(conditions.InviteFailed.ID))
 
+		time.Sleep(4 * time.Second) // between two updates of the node's status
 		name.Store("render1")
-		s.Within(comesBackWithin, m.Follows(p.voter))
+		s.Within(3*time.Second, m.Follows(p.voter)) // The leader may need the rest of comesBackWithin for its ping.
 		s.Equal(m.ID(), p.render1.ID())
 	})
 }
