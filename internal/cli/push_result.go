@@ -56,14 +56,28 @@ func undoCommand(f *session.Fleet, p review.Proposal) string {
 		return ""
 	}
 
-	current := f.Push(had[0].Push)
-	haveDifferentPushes := slices.ContainsFunc(had, func(c api.PushCount) bool { return c.Push != current.Number })
+	current := commonPush(f, had)
 	mayBeBad := current.Outcome == api.PushStopped || rollbackOf(f, current, p.Only) != 0
-	if current.Number == 0 || haveDifferentPushes || mayBeBad {
+	if current.Number == 0 || current.Archive == p.Archive || mayBeBad {
 		return "pacectl rollback" // It lists the choices.
 	}
 	proposedPush := api.Pushed{Only: p.Only} // rollbackCommand reads only the selector of the push to replace.
 	return rollbackCommand(f, proposedPush, current)
+}
+
+// commonPush returns the push that all of some machines have, or the zero value.
+// A machine that is deferred or off counts with its target, if the others have that push, and it has failed nowhere.
+func commonPush(f *session.Fleet, had []api.PushCount) api.Pushed {
+	for _, candidate := range had {
+		push := f.Push(candidate.Push)
+		lacksIt := func(c api.PushCount) bool {
+			return c.Push != push.Number && (c.Target != push.Number || push.Failed > 0)
+		}
+		if !slices.ContainsFunc(had, lacksIt) {
+			return push
+		}
+	}
+	return api.Pushed{}
 }
 
 // mayGoToAll reports whether to suggest, after a push with --only, pushing the same files to the whole fleet.
