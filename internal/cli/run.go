@@ -79,6 +79,10 @@ func runCmd(s *session.Session) *cobra.Command {
 		if _, isOwnFlag := errors.AsType[*pflag.InvalidValueError](err); isOwnFlag {
 			return err
 		}
+		unknown, isUnknown := errors.AsType[*pflag.NotExistError](err)
+		if isUnknown && unknown.GetSpecifiedName() == "parallel" { // Other tools have that name for --batch.
+			return ui.UsageError("To run on N machines at a time, use --batch=N.", "%v", err)
+		}
 		return ui.UsageError("Put -- before the command, as in: pacectl run --all -- uname -r", "%v", err)
 	})
 	cmd.Args = func(_ *cobra.Command, args []string) error {
