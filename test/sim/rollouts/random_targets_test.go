@@ -107,6 +107,7 @@ func (s *scenario) checkTarget(h *host, shown *api.MemberStatus) {
 	stored := s.storedInputs(h)
 	want.labels = s.keepNewer(api.NewerLabel, want.labels, stored.labels)
 	want.secrets = s.keepNewer(api.NewerSecret, want.secrets, stored.secrets)
+	want.values = s.beforeLostLabel(want.values, stored.values, m.Labels)
 	s.wantInputs(h, "its disk has", stored, want)
 	s.wantInputs(h, "its last success had", r.good.inputs, want)
 	s.wantInputs(h, "its last apply had", r.last.inputs, want) // A repair may have failed, although check passes.
@@ -175,6 +176,18 @@ func (s *scenario) keepNewer(kind string, want, has map[string]string) map[strin
 		}
 	}
 	return kept
+}
+
+// beforeLostLabel returns the values that a bundle must have. A host may have stored the helper's answer for a label
+// that a recovery has then lost, and that the status names. Its bundle rightly keeps the answer for the fleet's labels.
+func (s *scenario) beforeLostLabel(newest, applied, labels map[string]string) map[string]string {
+	isForFleet := applied["labels"] == fmt.Sprint(labels)
+	if !isForFleet || newest["labels"] == applied["labels"] || len(s.namedAsNewer(api.NewerLabel)) == 0 {
+		return newest
+	}
+	want := maps.Clone(newest)
+	want["labels"] = applied["labels"]
+	return want
 }
 
 func (s *scenario) namedAsNewer(kind string) (names []string) {
