@@ -33,6 +33,7 @@ type checker struct {
 	last        map[*sim.Machine]*fleet.View
 	newest      map[position]*fleet.View // of each fleet and recovery; the revision field is 0
 	home        map[identity.PublicKey]string
+	poolKeys
 
 	mu       sync.Mutex
 	promises []*promise
@@ -83,6 +84,7 @@ func newChecker() *checker {
 		last:        map[*sim.Machine]*fleet.View{},
 		newest:      map[position]*fleet.View{},
 		home:        map[identity.PublicKey]string{},
+		poolKeys:    newPoolKeys(),
 	}
 }
 
@@ -127,10 +129,24 @@ func (c *checker) autoApproving(leader *sim.Machine, d time.Duration) {
 // mayLeave records a command, given on one machine, that may take m out of that machine's fleet.
 func (c *checker) mayLeave(on, m *sim.Machine) {
 	// A machine that a recovered fleet does not list has no state to name it.
-	fleetID := on.API().Manager.Status().FleetID
-	c.leaving[membership{fleetID, m.Key()}] = true
+	c.toldToLeave[m.Key()] = true
+	c.mayDrop(membership{on.API().Manager.Status().FleetID, m.Key()})
+}
+
+// mayRemove records a removal. It names only the id, so in a pool it may hit any disk with that id.
+func (c *checker) mayRemove(fleetID, id string, key identity.PublicKey) {
+	c.mayDrop(membership{fleetID, key})
+	for member, invitedID := range c.invited {
+		if invitedID == id {
+			c.mayDrop(member)
+		}
+	}
+}
+
+func (c *checker) mayDrop(member membership) {
+	c.leaving[member] = true
 	c.promises = slices.DeleteFunc(c.promises, func(p *promise) bool {
-		return p.fleetID == fleetID && p.key == m.Key() && !p.revocation
+		return p.fleetID == member.fleetID && p.key == member.key && !p.revocation
 	})
 }
 
@@ -164,6 +180,7 @@ func (c *checker) check(machines []*sim.Machine) {
 			continue
 		}
 		c.last[m] = v
+		c.notePoolKeys(m, v)
 		if newest := c.newest[startOf(v)]; newest == nil || v.Revision() > newest.Revision() {
 			c.newest[startOf(v)] = v
 		}
@@ -190,7 +207,8 @@ func (c *checker) checkConsensus(m *sim.Machine, v *fleet.View) {
 
 func (c *checker) checkMembers(m *sim.Machine, v *fleet.View) {
 	if home := c.home[m.Key()]; home != "" && home != v.FleetID() {
-		c.require(c.leaving[membership{home, m.Key()}], m, "left its fleet without a command")
+		mayLeave := c.leaving[membership{home, m.Key()}] || c.replaced[m.Key()]
+		c.require(mayLeave, m, "left its fleet without a command")
 	}
 	if v.Len() > 1 {
 		c.home[m.Key()] = v.FleetID()
@@ -205,7 +223,8 @@ func (c *checker) checkMembers(m *sim.Machine, v *fleet.View) {
 		automatic := entry.Auto && slices.ContainsFunc(c.autoApprove[entry.ApprovedBy], func(p period) bool {
 			return p.from <= entry.ApprovedAt && entry.ApprovedAt <= p.to
 		})
-		c.require(byOperator || automatic, m, "lists "+entry.Name+" without an approval")
+		byInvite := c.invited[member] == entry.ID
+		c.require(byOperator || automatic || byInvite, m, "lists "+entry.Name+" without an approval")
 	}
 }
 
@@ -216,9 +235,10 @@ func (c *checker) checkPromises(m *sim.Machine, v *fleet.View) {
 		}
 		_, revoked := v.Revoked(p.key)
 		_, preApproved := v.PreApproval(p.id, p.key)
+		hasLostEntry := c.replaced[p.key] || v.HasOtherKey(p.id, p.key) // to another disk of its pool
 		if p.revocation {
 			c.require(revoked, m, "lost the revocation of "+p.id)
-		} else if m.Leads() { // Learners do not get pre-approvals.
+		} else if m.Leads() && !hasLostEntry { // Learners do not get pre-approvals.
 			c.require(preApproved || v.IsMember(p.id, p.key), m, "lost the approval of "+p.id)
 		}
 	}
@@ -230,8 +250,8 @@ func (c *checker) checkChange(m *sim.Machine, previous, v *fleet.View) {
 	}
 	for was := range previous.Members() {
 		member := membership{v.FleetID(), was.Key}
-		if now, ok := v.Member(was.ID); !ok {
-			c.require(c.leaving[member], m, "dropped "+was.Name+" without a command")
+		if now, ok := v.ByKey(was.Key); !ok {
+			c.require(c.leaving[member] || c.replaced[was.Key], m, "dropped "+was.Name+" without a command")
 			c.removed[member] = positionOf(v)
 		} else if now.ApprovedAt == was.ApprovedAt {
 			// An operator's command may overwrite the newest outcome.

@@ -107,5 +107,5 @@ func drawOutage(seed uint64) scenario {
 }
 
 func TestRandomCommandsWhileVotersAreDown(t *testing.T) {
-	sim.Seeds(t, 3, func(t *testing.T, seed uint64) { playOrShrink(t, drawOutage(seed)) })
+	sim.Seeds(t, 3, func(t *testing.T, seed uint64) { playOrShrink(t, drawOutage(seed), situations{}) })
 }

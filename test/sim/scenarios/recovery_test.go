@@ -129,7 +129,8 @@ func drawRecoveries(seed uint64) scenario {
 }
 
 func TestRandomRecoveries_Race(t *testing.T) {
-	sim.Seeds(t, 2, func(t *testing.T, seed uint64) { playOrShrink(t, drawRecoveries(seed)) })
+	drawWithPool := func(seed uint64) scenario { return withPool(drawRecoveries(seed), seed, "restore") }
+	playRandom(t, 2, drawWithPool, "restore")
 }
 
 // loseVoters switches off all voters of m's fleet. With destroy, they also lose their disks.
@@ -290,6 +291,12 @@ func (p *player) settleRecoveries() {
 			p.awaitFollowers(voter)
 		}
 	}
+	p.settlePool(func(fleetID string) *sim.Machine {
+		if voter := p.operator.newest[fleetID].voter; voter != nil && voter.Running() && voter.In(fleetID)() {
+			return p.leaderOf(voter)
+		}
+		return p.leaderIn(fleetID)
+	})
 }
 
 // confirmedVoter returns the machine with the newest confirmed key. If that is of no use any more, the operator first
@@ -381,7 +388,7 @@ func (p *player) reachableFrom(leader *sim.Machine) (reachable []*sim.Machine) {
 	status := leader.API().Manager.Status()
 	members := p.membersOf(status.FleetID)
 	for _, m := range members {
-		listed := leader.Entry(m).Endpoints.Fleet == m.Endpoint()
+		listed := leader.Lists(m)() && leader.Entry(m).Endpoints.Fleet == m.Endpoint()
 		if m == leader || listed || slices.Contains(status.FormerAddresses, m.Endpoint()) {
 			reachable = append(reachable, m)
 		}

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"pace-node/test/sim"
 )
 
 // A scenario is a list of steps. A step that makes no sense at its time does nothing, so any step can be left out.
@@ -109,16 +107,18 @@ func shrink(sc scenario, fails func(scenario) bool) scenario {
 	return sc
 }
 
-func playOrShrink(t *testing.T, sc scenario) {
-	if err := play(t, sc); err != nil {
+func playOrShrink(t *testing.T, sc scenario, seen situations) {
+	seen["scenarios"]++
+	if err := play(t, sc, seen); err != nil {
 		t.Error(err) // Shrinking takes long, so report it first.
-		short := shrink(sc, func(sc scenario) bool { return play(t, sc) != nil })
+		short := shrink(sc, func(sc scenario) bool { return play(t, sc, situations{}) != nil })
 		t.Fatalf("To replay it, save this scenario in testdata:\n%s", short)
 	}
 }
 
 func TestRandomScenarios_Race(t *testing.T) {
-	sim.Seeds(t, 2, func(t *testing.T, seed uint64) { playOrShrink(t, draw(seed)) })
+	drawWithPool := func(seed uint64) scenario { return withPool(draw(seed), seed, "restart-leader", "cut") }
+	playRandom(t, 2, drawWithPool, "election", "partition")
 }
 
 func TestSavedScenarios(t *testing.T) {
@@ -129,7 +129,7 @@ func TestSavedScenarios(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			text, err := os.ReadFile(file)
-			if err := cmp.Or(err, play(t, parse(t, string(text)))); err != nil {
+			if err := cmp.Or(err, play(t, parse(t, string(text)), situations{})); err != nil {
 				t.Fatal(err)
 			}
 		})
