@@ -97,6 +97,12 @@ func (h *Host) PowerOn() { h.control("boot") }
 // Wipe replaces the host with a newly installed system. It keeps its name and its address.
 func (h *Host) Wipe() { h.control("wipe") }
 
+// SaveImage keeps the files of a host that is off, for BootImage.
+func (h *Host) SaveImage() { h.control("save") }
+
+// BootImage replaces the files of a host that is off with those of SaveImage, and boots it.
+func (h *Host) BootImage() { h.control("reimage") }
+
 // Reboot shuts the host down cleanly and boots it.
 func (h *Host) Reboot() {
 	h.PowerOff()
