@@ -1,6 +1,10 @@
 package fleet
 
-import "cmp"
+import (
+	"cmp"
+
+	"pace-node/internal/format/identity"
+)
 
 // This file records holds. A machine can have two: the fleet's hold, which an operator sets, and a local hold, which
 // the machine's own administrator sets. The file also records since when a machine has been behind or unhealthy.
@@ -77,6 +81,8 @@ func (c SetHold) edit(tx *transaction, m *Member) *refusal {
 type SetLocalHold struct {
 	ID   string `json:"id"`
 	Hold Hold   `json:"hold,omitzero"`
+
+	Disk identity.PublicKey `json:"disk,omitzero"` // see Member.Disk
 }
 
 func (c SetLocalHold) shortened() Payload {
@@ -89,6 +95,9 @@ func (c SetLocalHold) apply(tx *transaction) *refusal { return tx.editMember(c.I
 // edit records a local hold. The audit log keeps only each machine's latest local hold.
 // Otherwise one machine could push all other entries out of that log.
 func (c SetLocalHold) edit(tx *transaction, m *Member) *refusal {
+	if m.HasReplaced(c.Disk) {
+		return nil
+	}
 	m.Deployment.LocalHold = c.Hold.begunAt(tx.cmd.At)
 	if !c.Hold.On {
 		return nil

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"pace-node/internal/format/identity"
 )
 
 // This file records in each Deployment what its machine has reported.
@@ -32,6 +34,8 @@ type Report struct {
 
 	// Lost is set if the machine has had a later attempt than Attempt. The other fields then describe that later one.
 	Lost *LostAttempt `json:"lost,omitempty"`
+
+	Disk identity.PublicKey `json:"disk,omitzero"` // see Member.Disk
 	// AppliedName needs View.CanStoreAppliedNames. If it is set, the other fields are ignored.
 	AppliedName *string `json:"applied_name,omitempty"`
 }
@@ -97,7 +101,7 @@ func (c RecordReports) apply(tx *transaction) *refusal {
 
 	for _, report := range c.Reports {
 		m, ok := tx.Member(report.ID)
-		if !ok {
+		if !ok || m.HasReplaced(report.Disk) {
 			continue
 		}
 

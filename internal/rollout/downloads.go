@@ -76,7 +76,7 @@ func (l *leader) stepDownloads(ctx context.Context, next *planner.Plan) {
 func (l *leader) answeringLocked(v *fleet.View) map[string]downloads.Machine {
 	machines := make(map[string]downloads.Machine, len(l.contacts))
 	for m := range v.ReadMembers() {
-		if c := l.contacts[m.ID]; c != nil && c.answers {
+		if c := l.knownLocked(m.ID); c != nil && c.answers {
 			machines[m.ID] = downloads.Machine{
 				ID: m.ID, Site: c.site, Voter: m.Role == fleet.RoleVoter, Stored: c.stored,
 			}
@@ -92,7 +92,8 @@ func (l *leader) startDownloadLocked(ctx context.Context, d downloads.Download) 
 
 	// A learner may keep only its latest download. So forget the other bundle that the machine has on disk (c.stored),
 	// and that it was ready to apply (c.prepared).
-	if c := l.contactLocked(d.ID); c.stored != d.Bundle.Digest {
+	c := l.contactLocked(d.ID)
+	if c.stored != d.Bundle.Digest {
 		c.stored = ""
 		c.prepared = fleet.Bundle{}
 	}
@@ -110,18 +111,18 @@ func (l *leader) startDownloadLocked(ctx context.Context, d downloads.Download) 
 			err = cmp.Or(context.Cause(ctx), err)
 		}
 		cancel(nil) // This ends watchDownload.
-		l.endDownload(d, answer, err)
+		l.endDownload(d, c, answer, err)
 	})
 }
 
 // endDownload records a download's result in the machine's contact and in the tracker.
-func (l *leader) endDownload(d downloads.Download, answer api.PrepareAnswer, err error) {
+func (l *leader) endDownload(d downloads.Download, c *contact, answer api.PrepareAnswer, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.wakeLeader.Send()
 
 	outcome := downloads.Aborted
-	switch c := l.contactLocked(d.ID); {
+	switch {
 	case errors.Is(err, errRequeued): // The leader has cancelled it, so the machine gets no backoff.
 	case err != nil:
 		c.fail(api.ReasonOf(err))
@@ -147,6 +148,9 @@ func (l *leader) endDownload(d downloads.Download, answer api.PrepareAnswer, err
 
 	delete(l.downloads, d.ID)
 	l.tracker.End(time.Now(), d.ID, outcome)
+	if l.knownLocked(d.ID) != c { // It was the old disk's download.
+		l.tracker.Forget(d.ID)
+	}
 }
 
 // watchDownload asks a machine how far its download is, until ctx ends.

@@ -68,11 +68,11 @@ func (l *leader) updateHolds(ctx context.Context) (willEnd bool, err error) {
 		// Otherwise, end the recorded hold by the leader's clock.
 		recorded := m.Deployment.LocalHold.Shortened() // This clears Since, which a reported hold does not have.
 		local := recorded.At(now)
-		if c := l.contacts[m.ID]; c != nil && c.answers {
+		if c := l.knownLocked(m.ID); c != nil && c.answers {
 			local = c.hold
 		}
 		if local != recorded {
-			command := fleet.Command{Payload: fleet.SetLocalHold{ID: m.ID, Hold: local}, At: now}
+			command := fleet.Command{Payload: fleet.SetLocalHold{ID: m.ID, Hold: local, Disk: m.Disk()}, At: now}
 			commands = append(commands, command.WithLogin(local.Login))
 		}
 	}

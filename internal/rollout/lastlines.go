@@ -54,7 +54,7 @@ func (s *Service) LastLine(v *fleet.View, m *fleet.Member) string {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c := l.contacts[m.ID]
+	c := l.knownLocked(m.ID)
 	switch {
 	case c == nil:
 		return ""

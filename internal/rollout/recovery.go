@@ -49,7 +49,7 @@ func (l *leader) takeLeftoverSecrets(ctx context.Context) error {
 	v := l.node.View()
 	holders := map[string][]string{} // machine ids, by the secret's name
 	for m := range v.Members() {
-		for _, name := range leftoverSecrets(v, &m, l.survey.acceptedBy(m.ID)) {
+		for _, name := range leftoverSecrets(v, &m, l.survey.acceptedBy(&m)) {
 			holders[name] = append(holders[name], m.ID)
 		}
 	}
@@ -71,7 +71,7 @@ func (l *leader) saveLostRemovals(ctx context.Context) error {
 	list := signers.Latest(v)
 
 	for m := range v.Members() {
-		lost := lostRemovals(list, &m, l.survey.acceptedBy(m.ID))
+		lost := lostRemovals(list, &m, l.survey.acceptedBy(&m))
 		lost = lost[:min(len(lost), fleet.MaxLostRemovals)]
 		if alreadySaved := lostRemovals(list, &m, nil); len(lost) == len(alreadySaved) {
 			continue

@@ -14,7 +14,7 @@ func (s *Service) appliedName(m *fleet.Member) string {
 	if l := s.leader.Load(); l != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if c := l.contacts[m.ID]; c != nil && c.name != "" {
+		if c := l.knownLocked(m.ID); c != nil && c.name != "" {
 			name = c.name
 		}
 	}

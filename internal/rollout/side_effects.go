@@ -151,7 +151,7 @@ func (s *Service) reportedSideEffects(members iter.Seq[*fleet.Member]) map[strin
 	defer l.mu.Unlock()
 	reported := map[string]sideEffects{}
 	for m := range members {
-		if c := l.contacts[m.ID]; c != nil && c.sideEffects.attempt != "" {
+		if c := l.knownLocked(m.ID); c != nil && c.sideEffects.attempt != "" {
 			reported[m.ID] = c.sideEffects
 		}
 	}

@@ -29,8 +29,8 @@ type survey struct {
 	wake async.Signal
 
 	mu      sync.Mutex
-	answers map[string]surveyAnswer // by machine id
-	chosen  map[machineLabel]bool   // see NoteLabels
+	answers fleet.Memory[surveyAnswer]
+	chosen  map[machineLabel]bool // see NoteLabels
 }
 
 // machineLabel is one label of one machine.
@@ -133,7 +133,7 @@ func (s *survey) isDue(m *fleet.Member) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	answer, answered := s.answers[m.ID]
+	answer, answered := s.answers.Get(m)
 	if !answered {
 		return true
 	}
@@ -153,7 +153,7 @@ func (s *survey) note(v *fleet.View, m *fleet.Member, accepted messages.Accepted
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.answers[m.ID] = answer
+	s.answers.Set(m, answer)
 }
 
 // isPlausible reports whether an honest machine could have sent this answer. Its names are then safe to show.
@@ -190,10 +190,11 @@ func isPlausible(accepted *messages.AcceptedState) bool {
 }
 
 // acceptedBy returns a machine's answer. It is nil unless the machine has reported newer data, or a leftover secret.
-func (s *survey) acceptedBy(id string) *messages.AcceptedState {
+func (s *survey) acceptedBy(m *fleet.Member) *messages.AcceptedState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.answers[id].accepted
+	answer, _ := s.answers.Get(m)
+	return answer.accepted
 }
 
 // holders returns the ids of the machines that have each newer item, sorted, and of those without an answer.
@@ -205,7 +206,7 @@ func (s *survey) holders(v *fleet.View) (ids map[newerItem][]string, unreported 
 	unreported = map[string]bool{}
 	list := signers.Latest(v)
 	for m := range v.Members() {
-		answer, answered := s.answers[m.ID]
+		answer, answered := s.answers.Get(&m)
 		if !answered {
 			unreported[m.ID] = true
 		}

@@ -177,11 +177,13 @@ func (s *Service) chooseRecipients(
 
 	for _, machine := range request.Machines {
 		id := machine.ID
-		member, _ := view.Member(id)
+		member, isMember := view.Member(id)
 		switch {
 		case !only.Includes(member.Labels):
 			refusal := run.RefuseOrder("this key signs only for " + only.String())
 			excluded = append(excluded, api.RunReply{ID: id, Result: refusal})
+		case isMember && member.HasReplaced(machine.Disk):
+			excluded = append(excluded, api.RunReply{ID: id, Result: run.RefuseOrder("it was re-imaged meanwhile")})
 		case request.Order.Signed != "" && staleEpoch[id]:
 			excluded = append(excluded, api.RunReply{ID: id, Result: run.RefuseOrder(planner.StaleEpochCause)})
 		case !s.node.Connected(id):

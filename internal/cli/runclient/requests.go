@@ -161,7 +161,7 @@ func (r *dispatcher) compose(next request, starts bool, batchSize int) api.RunRe
 	}
 
 	for _, t := range next.targets {
-		recipient := api.RunRecipient{ID: t.ID}
+		recipient := api.RunRecipient{ID: t.ID, Disk: t.disk}
 		if starts {
 			recipient.Proof = r.tree.Proof(t.ID) // It shows the machine that the signature covers its id.
 		}

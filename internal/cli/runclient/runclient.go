@@ -19,6 +19,7 @@ import (
 
 	"pace-node/internal/api"
 	"pace-node/internal/fleet"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/format/signed"
 	"pace-node/internal/store"
 )
@@ -106,6 +107,9 @@ func (job Job) Run(ctx context.Context) ([]api.RunMachine, error) {
 
 	for _, m := range job.Machines {
 		t := &target{ID: m.ID, Name: m.Name, step: firstStep}
+		if key, err := identity.ParsePublicKey(m.Key); err == nil && key.MachineID() != m.ID { // It is in a pool.
+			t.disk = key
+		}
 		if m.Status == api.Offline { // Leave it out of the signature, so nobody can run the command on it later.
 			t.giveUp(api.Offline.String())
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/format/identity"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/util/display"
 )
@@ -42,6 +43,7 @@ const (
 // target is one machine of a job.
 type target struct {
 	api.RunMachine
+	disk identity.PublicKey // see api.RunRecipient
 	step step
 	// startOrders counts the signed orders that may have reached it. With none, the command has certainly not run.
 	startOrders int

@@ -12,6 +12,7 @@ package downloads
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -308,6 +309,15 @@ func (t *Tracker) ForgetMachines() {
 	t.leftLink = map[string]time.Time{}
 	t.tried = map[string][]string{}
 	t.records = map[string]record{}
+}
+
+// Forget drops the history of one machine, also as a neighbour. Its running download still needs End.
+func (t *Tracker) Forget(id string) {
+	maps.DeleteFunc(t.efforts, func(r Request, _ effort) bool { return r.ID == id })
+	delete(t.leftLink, id)
+	delete(t.tried, id)
+	delete(t.records, id)
+	delete(t.spent, id)
 }
 
 // Status is what the tracker knows about one machine.
