@@ -70,3 +70,26 @@ func (tx *transaction) noteFirstSuccess(r *Rollout, d *Deployment) {
 	tx.endStop(r, r.stopping(ends), nil)
 	r.forget(ends)
 }
+
+// noteNewDisk says that the failures with this id are those of a pool's earlier disk. Like those of a removed machine,
+// they stay until a new machine of their group succeeds. isReimaged is false if the name returns after its removal.
+//
+// A re-image alone must end no stop, because the change may be what has destroyed the old disk.
+func (tx *transaction) noteNewDisk(id string, isReimaged bool) {
+	r := tx.editRollout() // This also cancels a grant that was planned for the old disk.
+	if r == nil {
+		return
+	}
+	for i := range r.Failures {
+		if failure := &r.Failures[i]; failure.ID == id {
+			failure.Newcomer = true
+			failure.Reimaged = isReimaged
+		}
+	}
+}
+
+// IsRetriedBy reports whether m is the new disk of the machine that has failed, and has no result of its own yet.
+func (f *Failure) IsRetriedBy(m *Member) bool {
+	hasResult := m.Deployment.Push != 0 || len(m.Deployment.FailedWith) > 0
+	return f.Reimaged && f.ID == m.ID && !hasResult
+}
