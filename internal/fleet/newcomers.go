@@ -47,6 +47,20 @@ func (r *Rollout) hasWorkedInGroup(d *Deployment, part Part) bool {
 	return stopsPush && slices.Contains(r.Worked, WorkedIn{part.Change, d.Group})
 }
 
+// hasWorkedOnEarlierDisk reports whether c is a label or secret that m has applied before it was re-imaged.
+// m may be the only machine with c. A failed first boot would then stop c, and keep all later disks from their bundle.
+func (m *Member) hasWorkedOnEarlierDisk(c Change) bool {
+	return c.isLabelOrSecret() && max(m.Relabeled, c.Number) < m.Deployment.ProvenAt
+}
+
+// provenUntil returns ProvenAt for the disk that replaces d's at this revision.
+func (d *Deployment) provenUntil(revision uint64) uint64 {
+	if d.Push == 0 || slices.ContainsFunc(d.Pending, Change.isLabelOrSecret) {
+		return d.ProvenAt
+	}
+	return revision
+}
+
 // addWorked records the labels and secrets of an attempt that has succeeded.
 func (r *Rollout) addWorked(d *Deployment) {
 	for _, part := range d.Carried {
