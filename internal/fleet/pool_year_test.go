@@ -16,6 +16,7 @@ import (
 const (
 	poolSize       = 200
 	reimagesPerDay = 100
+	rackSize       = 20 // so many are re-imaged at once, and one of them fails
 )
 
 type poolFarm struct {
@@ -33,20 +34,25 @@ func runPool(t *testing.T, days int) {
 	for day := 1; day <= days; day++ {
 		p.spent = 0
 		p.push()
-		p.label(p.temporary[random.IntN(poolSize)], fmt.Sprint("day", day))
+		if id := p.temporary[random.IntN(poolSize)]; !p.broken[id] {
+			p.label(id, fmt.Sprint("day", day))
+			p.settle()
+		}
 		if day%7 == 1 {
 			p.setSecret()
 		}
 
-		for n := range reimagesPerDay {
-			p.now += daySeconds / reimagesPerDay
-			id := p.temporary[(day*reimagesPerDay+n)%poolSize]
-			p.broken[id] = n%10 == day%10 // It stays broken until its next image.
-			p.reimage(id)
+		first := day * reimagesPerDay % poolSize
+		for rack := range slices.Chunk(p.temporary[first:first+reimagesPerDay], rackSize) {
+			for n, id := range rack {
+				p.broken[id] = n == day%(rackSize-1) // It stays broken until its next image.
+				p.reimage(id)
+			}
 			if p.settle() {
 				t.Fatalf("day %d has a stop: %+v", day, p.state.View().Rollout().Failures)
 			}
-			p.wantUpToDate(id)
+			p.wantUpToDate(rack...)
+			p.now += daySeconds * rackSize / reimagesPerDay
 		}
 
 		v := p.state.View()

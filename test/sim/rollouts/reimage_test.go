@@ -270,7 +270,8 @@ func TestReimagingEndsNoStopByItself(t *testing.T) {
 				s.reimage(s.renders[good])
 				s.wait(2 * time.Minute)
 				s.wantProgress(planner.Stopped)
-				s.Equal(slices.ContainsFunc(s.runsOf("bad"), func(r scriptRun) bool { return r.host == s.renders[3] }), false)
+				s.Equal(s.renders[3].installed(), "v1")
+				s.Equal(len(s.seenBy(s.renders[3], "PACE_LABEL_role")), 1)
 			})
 		})
 	}
