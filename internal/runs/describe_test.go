@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"pace-node/internal/format/signed"
+	"pace-node/internal/util/redact"
 )
 
 func TestOthersSeeOnlyTheProgram(t *testing.T) {
@@ -20,14 +21,14 @@ func TestOthersSeeOnlyTheProgram(t *testing.T) {
 		{signed.Command{Argv: []string{"mysql\n-pSECRET"}}, "…"},
 		{signed.Command{Argv: []string{"PGPASSWORD=SECRET", "psql"}}, "…"},
 		{signed.Command{Argv: []string{"postgres://app:SECRET@db"}}, "…"},
-		{signed.Command{Argv: []string{diffStart, "SECRET"}}, "…"},
-		{signed.Command{Diff: true, Folder: folder}, diffStart + "0123456789ab)"},
+		{signed.Command{Argv: []string{redact.DiffStart, "SECRET"}}, "…"},
+		{signed.Command{Diff: true, Folder: folder}, redact.DiffStart + "0123456789ab)"},
 	} {
-		got := WithoutArguments(describe(c.command))
+		got := redact.WithoutArguments(describe(c.command))
 		if got != c.want {
 			t.Errorf("%q is shown as %q, want %q", c.command.Argv, got, c.want)
 		}
-		if again := WithoutArguments(got); again != got { // A learner shortens the leader's answer once more.
+		if again := redact.WithoutArguments(got); again != got { // A learner shortens the leader's answer once more.
 			t.Errorf("%q becomes %q", got, again)
 		}
 	}
