@@ -292,6 +292,9 @@ func Passphrase(file string) ([]byte, error) {
 	case "":
 		return typedPassphrase()
 	case "-":
+		if term.IsTerminal(int(os.Stdin.Fd())) { // A plain read would show the passphrase.
+			return typedPassphrase()
+		}
 		return firstLine(os.Stdin)
 	}
 

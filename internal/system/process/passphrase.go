@@ -62,6 +62,23 @@ func AskPassphrase(prompt string) ([]byte, error) {
 	}
 }
 
+// HideTyped turns off the echo until restore is called. It does nothing unless input is a terminal.
+// It is for a private answer of several lines. AskPassphrase would turn the echo on between them.
+func HideTyped(input io.Reader) (restore func(), err error) {
+	terminal, isFile := input.(*os.File)
+	if !isFile || !term.IsTerminal(int(terminal.Fd())) {
+		return func() {}, nil
+	}
+	stateWithEcho, err := term.GetState(int(terminal.Fd()))
+	if err == nil {
+		err = stopEcho(terminal.Fd())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot turn off the terminal's echo: %w", err)
+	}
+	return func() { _ = term.Restore(int(terminal.Fd()), stateWithEcho) }, nil
+}
+
 // DiscardTyped drops the keys that were pressed, but not read yet. It does nothing unless input is a terminal.
 //
 // Call it before each question. A hacked host can print what looks like a prompt for another host's password.

@@ -34,3 +34,29 @@ func TestInterruptEndsThePassphrasePrompt(t *testing.T) {
 		t.Errorf("error %v, echo %v; want an error, and echo on", err, echoes())
 	}
 }
+
+func TestHideTypedLastsUntilRestore(t *testing.T) {
+	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer terminal.Close()
+	modes := func() uint32 {
+		state, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return state.Lflag
+	}
+
+	before := modes()
+	restore, err := HideTyped(terminal)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hidden := modes()
+	restore()
+	if hidden != before^unix.ECHO || modes() != before {
+		t.Errorf("the modes were %#x, %#x and %#x; want only the echo to go and return", before, hidden, modes())
+	}
+}
