@@ -128,6 +128,35 @@ func TestRevertWritesNoRemovedSecretBack(t *testing.T) {
 	}
 }
 
+func TestSavedEditsGoWithTheirSecret(t *testing.T) {
+	const control = "from: token.tmpl, to: /etc/control"
+	for _, savesNames := range []bool{true, false} {
+		s := newServer(t)
+		s.request.Secrets.Signed = append(s.request.Secrets.Signed, signSecret(t, s.key, fleet, "token", 1, "token-1"))
+		s.folder["token.tmpl"] = `{{ secret "token" }}`
+		s.places("from: secret.tmpl, to: /etc/dropped", "from: secret.tmpl, to: /etc/replaced", control)
+		edits := map[string]string{"dropped": "swordfish # a", "replaced": "c3dvcmRmaXNo", "control": "token-1 # b"}
+		for name, edit := range edits {
+			s.overwrite("/etc/"+name, edit)
+		}
+		s.places("from: one, to: /etc/replaced", control)
+		if !savesNames { // as in the stored data of the first release
+			path := s.home.Dir + "/placed-files.json"
+			saved := strings.ReplaceAll(readHolding(path).content, `"copy_secrets":`, `"unknown":`)
+			check(t, os.WriteFile(path, []byte(saved), 0))
+		}
+
+		s.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}, Signed: s.request.Secrets.Signed[1:]}
+		s.places(control)
+		copies := contentsBelow(s.home.Dir + "/saved")
+		for name, edit := range edits {
+			if stays := name == "control" && savesNames; copies[edit] != stays {
+				t.Errorf("the copy of /etc/%s must stay: %v", name, stays)
+			}
+		}
+	}
+}
+
 func TestDeletedCommandThatOpenedASecretLeavesNoDrift(t *testing.T) {
 	const entry = "from: secret.tmpl, to: /etc/a"
 	s := newServer(t)

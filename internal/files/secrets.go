@@ -37,6 +37,37 @@ func DeleteRenderedWith(dir, secret string) error {
 	return err
 }
 
+// noteSecretsOf records the secrets that a new copy may hold, and forgets the copies that are gone.
+func (w *work) noteSecretsOf(saved ledger.Copy, names []string) {
+	if !saved.Secret || len(names) == 0 {
+		return
+	}
+	names = slices.Concat(names, w.ledger.CopySecrets[saved.SHA256]) // Two paths may have had the same content.
+	noted := map[string][]string{saved.SHA256: slices.Compact(slices.Sorted(slices.Values(names)))}
+	for digest, secrets := range w.ledger.CopySecrets {
+		if digest != saved.SHA256 && w.hasCopy(secretCopy(digest)) {
+			noted[digest] = secrets
+		}
+	}
+	w.ledger.CopySecrets = noted
+}
+
+func secretCopy(digest string) ledger.Copy {
+	return ledger.Copy{Kind: ledger.File, SHA256: digest, Secret: true}
+}
+
+// DeleteCopiesWith deletes the saved copies that may hold the named secret. dir is Machine.Dir.
+// That includes each copy whose secrets are unknown.
+func DeleteCopiesWith(dir, secret string) error {
+	m := Machine{Dir: dir}
+	saved, _ := m.readLedger() // A damaged ledger must not keep a secret on the machine.
+	stays := map[string]bool{}
+	for digest, secrets := range saved.CopySecrets {
+		stays[m.copyPath(secretCopy(digest))] = !slices.Contains(secrets, secret)
+	}
+	return deleteSecretCopiesExcept(dir, stays)
+}
+
 // hasUsed reports whether the template of a file may have used the named secret.
 func (t Target) hasUsed(want ledger.Want, secret string) bool {
 	if !want.Secret || len(want.Secrets) > 0 {
