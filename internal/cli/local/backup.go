@@ -26,6 +26,9 @@ import (
 	"pace-node/internal/util/version"
 )
 
+// incompleteSuffix ends the name of a backup that lacks something, and so has not replaced an earlier one.
+const incompleteSuffix = ".incomplete"
+
 // BackupFile is where a new backup goes.
 type BackupFile struct {
 	Path    string
@@ -54,7 +57,8 @@ type BackupSource struct {
 // the result's field Incomplete.
 //
 // An incomplete backup is an error, because a nightly job looks only at the exit status.
-// Save still writes such a backup, but never over an earlier one.
+// A backup that lacks anything never replaces an earlier one. It is saved beside it, so that a limited key with a huge
+// push cannot stop all backups.
 // checkSuccessor says which backups it may replace.
 func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []byte) (api.Done, error) {
 	path, err := filepath.Abs(f.Path)
@@ -73,7 +77,14 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 
 	var backup *statedir.Backup
 	var view *fleet.View
-	err = statedir.WriteBackup(path, f.checkPath, passphrase, func(out io.Writer) (err error) {
+	target := path
+	choose := func() (string, error) {
+		if earlier != nil && backup != nil && len(backup.Gaps) > 0 {
+			target = path + incompleteSuffix
+		}
+		return target, f.checkPath(target)
+	}
+	err = statedir.WriteBackupAs(path, choose, passphrase, func(out io.Writer) (err error) {
 		free := int64(math.MaxInt64)
 		if space, err := durable.SpaceOf(filepath.Dir(path)); err == nil && space.Size > 0 {
 			free = int64(space.Free)
@@ -90,11 +101,6 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 				return err
 			}
 		}
-		if _, err := os.Lstat(path); err == nil && backup.Incomplete {
-			return host.NewError(
-				"the backup is incomplete, so "+quotePath(path)+" was not replaced. "+strings.Join(backup.Gaps, " "),
-				"Make the backup on the leader, or use another name.")
-		}
 		return checkSuccessor(path, earlier, view)
 	})
 	if err != nil {
@@ -102,7 +108,10 @@ func (f BackupFile) Save(ctx context.Context, source BackupSource, passphrase []
 	}
 
 	contents := DescribeContents(view.Len(), countRows(view))
-	saved := fmt.Sprintf("Saved fleet %s (%s) to %s.", view.FleetID(), contents, quotePath(path))
+	saved := fmt.Sprintf("Saved fleet %s (%s) to %s.", view.FleetID(), contents, quotePath(target))
+	if target != path {
+		saved += " " + quotePath(path) + " still has the earlier backup."
+	}
 	const keepSafe = "The file contains the fleet's secrets. Store it apart from the voters, and from its passphrase."
 	message := strings.Join(slices.Concat([]string{saved}, backup.Gaps, []string{keepSafe}), " ")
 	if backup.Incomplete {

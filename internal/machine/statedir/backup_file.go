@@ -69,10 +69,16 @@ func CheckReplaceable(path string) error {
 // WriteBackup durably writes a file that only this account can read, and encrypts what write writes.
 // check says whether the file may take path, such as CheckBackupPath. After any error, path is as it was.
 func WriteBackup(path string, check func(path string) error, passphrase []byte, write func(io.Writer) error) error {
+	return WriteBackupAs(path, func() (string, error) { return path, check(path) }, passphrase, write)
+}
+
+// WriteBackupAs is WriteBackup for a file whose name depends on what write has written.
+// choose returns path, or another name in its folder, if the file may take it. It runs before and after write.
+func WriteBackupAs(path string, choose func() (string, error), passphrase []byte, write func(io.Writer) error) error {
 	if err := CheckPassphrase(passphrase); err != nil {
 		return err
 	}
-	if err := check(path); err != nil {
+	if _, err := choose(); err != nil {
 		return err
 	}
 
@@ -104,7 +110,7 @@ func WriteBackup(path string, check func(path string) error, passphrase []byte, 
 		return err
 	}
 
-	if err := check(path); err != nil { // Hours may have passed.
+	if path, err = choose(); err != nil { // Hours may have passed.
 		return err
 	}
 	return durable.Rename(temp.Name(), path)
