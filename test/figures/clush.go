@@ -111,7 +111,7 @@ func (r *run) startClushFleet(count int) *clushFleet {
 func (f *clushFleet) writeSmall(version int) {
 	for file := range 5 {
 		line := fmt.Sprintf("setting-%d = %d\n", file, version)
-		lab.WriteFile(f, fmt.Sprintf("%s/%d.conf", f.site, file), strings.Repeat(line, 100))
+		lab.BundleFile(f, fmt.Sprintf("%s/%d.conf", f.site, file), strings.Repeat(line, 100))
 	}
 }
 

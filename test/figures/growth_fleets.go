@@ -41,7 +41,7 @@ func (f *fleetMeter) addOtherMachines() {
 	f.send("rollout pause")
 }
 
-func (f *fleetMeter) editSite() { lab.WriteFile(f.r, f.site+"/data", time.Now().String()) }
+func (f *fleetMeter) editSite() { lab.BundleFile(f.r, f.site+"/data", time.Now().String()) }
 
 func records(flag string) step { return step{do: func(f *fleetMeter) { f.editRecords(flag) }} }
 

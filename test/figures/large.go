@@ -103,7 +103,7 @@ var rollout = measurement{
 		site := lab.TempDir(r)
 		data := make([]byte, 1<<20)
 		rand.Read(data)
-		lab.WriteFile(r, site+"/data", string(data))
+		lab.BundleFile(r, site+"/data", string(data))
 		lab.Script(r, site+"/apply", "test -s data")
 
 		r.time("rollout-time", func() {
@@ -141,7 +141,7 @@ var smallPush = measurement{
 		for push := range r.size(15, 1) {
 			for file := range 5 {
 				line := fmt.Sprintf("setting-%d = %d\n", file, push)
-				lab.WriteFile(r, fmt.Sprintf("%s/%d.conf", site, file), strings.Repeat(line, 100))
+				lab.BundleFile(r, fmt.Sprintf("%s/%d.conf", site, file), strings.Repeat(line, 100))
 			}
 			inTurn(func() {
 				r.time("small-push-time", func() {
@@ -232,7 +232,7 @@ var smallChange = measurement{
 		data := make([]byte, r.size(20e6, files))
 		rand.Read(data)
 		for i, content := range slices.Collect(slices.Chunk(data, len(data)/files)) {
-			lab.WriteFile(r, fmt.Sprint(site, "/data", i), string(content))
+			lab.BundleFile(r, fmt.Sprint(site, "/data", i), string(content))
 		}
 
 		_, port, _ := net.SplitHostPort(leader.Endpoint)

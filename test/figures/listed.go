@@ -26,14 +26,14 @@ func (r *run) writeSettings(site string, count int, value string) {
 		for line := range 20 {
 			fmt.Fprintf(&text, "setting-%d-%d = %s\n", file, line, value)
 		}
-		lab.WriteFile(r, fmt.Sprintf("%s/conf/%d.conf", site, file), text.String())
+		lab.BundleFile(r, fmt.Sprintf("%s/conf/%d.conf", site, file), text.String())
 	}
 }
 
 // writeList makes a site place its folder conf, and returns the destination.
 func (r *run) writeList(site string) string {
 	destination := lab.TempDir(r) + "/"
-	lab.WriteFile(r, site+"/pace.yaml", "files: [{from: conf/, to: "+destination+"}]")
+	lab.BundleFile(r, site+"/pace.yaml", "files: [{from: conf/, to: "+destination+"}]")
 	return destination
 }
 
@@ -125,9 +125,9 @@ var rendering = measurement{
 			if i%20 == 0 {
 				text += `{{ range machines "role=r0" }}server {{ .Name }} {{ .Values.addr }};{{ end }}`
 			}
-			lab.WriteFile(r, fmt.Sprintf("%s/conf/%d.tmpl", site, i), text)
+			lab.BundleFile(r, fmt.Sprintf("%s/conf/%d.tmpl", site, i), text)
 		}
-		lab.WriteFile(r, site+"/pace.yaml", list)
+		lab.BundleFile(r, site+"/pace.yaml", list)
 
 		workstation, out := r.node(lab.NewHost(r), "alder"), lab.TempDir(r)+"/out" // The node never starts.
 		r.time("render-time", func() { workstation.Run("render", site) })

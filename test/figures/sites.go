@@ -51,7 +51,7 @@ func (r *run) pushToSite(name string, isolated bool) {
 	folder := lab.TempDir(r)
 	data := make([]byte, size)
 	rand.Read(data)
-	lab.WriteFile(r, folder+"/data", string(data))
+	lab.BundleFile(r, folder+"/data", string(data))
 	lab.Script(r, folder+"/apply", "test -s data")
 
 	router.Throttle(linkBitsPerSecond, "eth0", "eth1")

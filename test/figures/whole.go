@@ -122,7 +122,7 @@ func (f *growingFleet) push(name string) {
 		f.awaitAllUpToDate()
 	}
 	site := lab.TempDir(f.r)
-	lab.WriteFile(f.r, site+"/data", rand.Text())
+	lab.BundleFile(f.r, site+"/data", rand.Text())
 	lab.Script(f.r, site+"/apply", "test -s data")
 
 	before := lab.UsageOf(f.r, f.leader.PID()).CPU

@@ -94,6 +94,12 @@ func WriteFile(t T, path, text string) string {
 	return path
 }
 
+// BundleFile writes a file for a bundle. A push would refuse a private one.
+func BundleFile(t T, path, text string) {
+	t.Helper()
+	Check(t, os.WriteFile(path, []byte(text), 0o644))
+}
+
 // Script writes a shell script and returns its path.
 func Script(t T, path, commands string) string {
 	t.Helper()

@@ -1,9 +1,10 @@
 package pack
 
-// This file refuses to place a private file for all users, unless its entry says so. A bundle has no private modes, so
-// a new file would get mode 644 or 755.
+// This file refuses to send a private file, unless its entry or Filter.Include says so. Every machine can read
+// a bundle. And a bundle has no private modes, so a new file would get mode 644 or 755.
 
 import (
+	"archive/tar"
 	"fmt"
 	"io/fs"
 	"path"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"pace-node/internal/bundle/list"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/util/display"
 )
 
@@ -39,10 +41,63 @@ func (f *loadedFolder) checkPrivateSources(entries []list.Entry, lines []int) {
 		if isReplaced || !getsUsualMode {
 			continue
 		}
-		if readers := f.readersOf(entry.From, known); readers&othersMayRead == 0 && usual&^readers != 0 {
+		if isPrivate(f.readersOf(entry.From, known), usual) {
 			f.refuseEntry(lines[i], f.errPrivateSource(entry))
 		}
 	}
+}
+
+// checkPrivateFiles refuses each private file that no entry lists, until Filter decides about it or its private folder.
+// The bundle's own scripts are always meant for the machines.
+func (f *loadedFolder) checkPrivateFiles(files *list.List) {
+	if !f.knowsModes || len(f.obstacles) > 0 { // After an obstacle, the list may lack entries.
+		return
+	}
+	isDecided := map[string]bool{}
+	if files != nil {
+		byName := f.entriesByName()
+		for _, entry := range files.Entries {
+			if source := resolve(byName, entry.From); source != nil {
+				isDecided[source.Name] = true
+			}
+		}
+	}
+
+	known, usual := map[string]fs.FileMode{}, f.usualReaders()
+	for _, entry := range f.entries {
+		hasText := entry.Typeflag == tar.TypeReg && entry.Size > 0 && !f.isVault[entry.Name]
+		if !hasText || isDecided[entry.Name] || signed.IsScript(entry.Name) {
+			continue
+		}
+		if !isPrivate(f.readersOf(entry.Name, known), usual) || f.filter.includesByName(entry.Name) {
+			continue
+		}
+
+		cause := entry.Name // It becomes the outermost private folder, if there is one.
+		for isPrivate(f.readersOf(path.Dir(cause), known), usual) {
+			cause = path.Dir(cause)
+		}
+		if !isDecided[cause] && !f.filter.includesByName(cause) {
+			isDecided[cause] = true
+			f.refuse(cause, fmt.Errorf("it is private here, and a password belongs in pacectl secret set; %s",
+				includeOrExclude(cause)))
+		}
+	}
+}
+
+// usualReaders returns the readers of an ordinary file, which is OptionsFile or else the apply script.
+// Without those files it returns none, so that no file stands out.
+func (f *openedFolder) usualReaders() fs.FileMode {
+	for _, name := range []string{OptionsFile, "apply", "apply.ps1", "apply.cmd"} {
+		if _, err := f.root.Stat(name); err == nil {
+			return f.readersAllowedBy(name)
+		}
+	}
+	return 0
+}
+
+func isPrivate(readers, usual fs.FileMode) bool {
+	return readers&othersMayRead == 0 && usual&^readers != 0
 }
 
 // readersOf returns whether the group and others may read a file. A private subfolder makes its files private too.

@@ -163,3 +163,22 @@ func TestPrivateSourceNeedsAMode(t *testing.T) {
 		packList(t, folder)
 	}
 }
+
+func TestPrivateFileWithoutAnEntryNeedsADecision(t *testing.T) {
+	folder := bundletest.Folder(t, files{
+		"apply": "#!/bin/sh", "check": "#!/bin/sh", "motd": "a", ".pgpass": "a", "empty": "",
+		"vault.yml": "$ANSIBLE_VAULT;1.1;AES256", "app/.env": "a", "keys/a": "a", "keys/sub/b": "a",
+	})
+	equal(t, obstacles(t, folder), nil) // umask 077
+
+	shell(t, folder, "chmod 755 apply app keys/sub; chmod 644 motd keys/sub/b")
+	equal(t, obstacles(t, folder), []string{".pgpass", "app/.env", "keys"})
+
+	filter := pack.Filter{Exclude: []string{"/.pgpass"}, Include: []string{"/keys", "app"}}
+	if _, err := pack.ForRun(folder, filter); err == nil || !strings.HasPrefix(err.Error(), "app/.env:") {
+		t.Errorf("got %v, want app/.env to be refused, because only its folder is included", err)
+	}
+	filter.Include = []string{"/keys", "/app/.env"}
+	_, err := pack.Folder(folder, filter)
+	check(t, err)
+}

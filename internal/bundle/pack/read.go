@@ -37,7 +37,7 @@ type afterPiece func(size int64) error
 // load reads and inspects each file once. progress may be nil; see Operator.Progress.
 func load(ctx context.Context, checked *checkedFolder, progress func(left int64)) (*loadedFolder, error) {
 	f := &loadedFolder{
-		checkedFolder: checked, startable: map[string]bool{},
+		checkedFolder: checked, startable: map[string]bool{}, isVault: map[string]bool{},
 		places: map[signed.Piece]place{}, typos: checked.written.Typos(),
 		templates: map[string][]byte{}, untreated: map[string]bool{}, large: map[string]list.Large{},
 		variables: map[string]bool{},

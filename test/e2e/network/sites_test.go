@@ -39,7 +39,7 @@ func TestBundleCrossesTheRouterOnce(t *testing.T) {
 	folder := lab.TempDir(t)
 	data := make([]byte, size)
 	rand.Read(data)
-	lab.WriteFile(t, folder+"/data", string(data))
+	lab.BundleFile(t, folder+"/data", string(data))
 	lab.Script(t, folder+"/apply", "test -s data")
 
 	crossed := router.Count("forward", "")
