@@ -15,6 +15,7 @@ import (
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/bundle/pack"
+	"pace-node/internal/api"
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
@@ -148,7 +149,7 @@ func setupCommands(s *session.Session, options *setup.Options) setup.Commands {
 			if err := limited.ConfirmPromotion(s, members, options.Yes); err != nil {
 				return err
 			}
-			return quietly(func() error { return promote(s, f, members, "", false) })
+			return quietly(func() error { return promote(s, f, members, api.PromoteRequest{}) })
 		},
 	}
 }

@@ -50,8 +50,11 @@ type Node struct {
 	HasOtherKeys bool `json:"has_other_keys"`
 	// Labels are those that its scripts see. It is nil if the host does not say.
 	Labels map[string]string `json:"labels"`
+	// Invited are the labels of its invite. In a pool, its id derives from them.
+	Invited map[string]string `json:"invited,omitempty"`
 
 	// The other fields are zero until the node has started once.
+	ID          string             `json:"id,omitempty"` // not proved
 	Key         identity.PublicKey `json:"key,omitzero"`
 	Proof       []byte             `json:"proof"` // Key's signature of wire.HostProofMessage
 	FleetID     string             `json:"fleet"`

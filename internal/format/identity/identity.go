@@ -11,8 +11,9 @@ import (
 	"pace-node/internal/format/wire"
 )
 
-// MachineID returns the id of the machine with this key.
-// The id is a hash of the key. Provisioning scripts hand out secrets by id, so a machine must not choose its own.
+// MachineID returns the id with which a machine with this key joins, unless a pool's invite gives it another.
+// So to find a member, look its key up. The id is a hash, because helpers hand out secrets by id, and a machine must
+// not choose its own.
 func (k PublicKey) MachineID() string {
 	sum := sha256.Sum256(k[:])
 	return hex.EncodeToString(sum[:16])

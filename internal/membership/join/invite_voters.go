@@ -68,7 +68,8 @@ func (f *Finder) inviteEndpoints(inv *invite.Invite) (distinct []string) {
 		endpoints = append(endpoints, target.Endpoint, target.Fallback)
 	}
 	for _, key := range keysToConfirm(inv) {
-		discovered, _ := f.Lookup(key.MachineID())
+		voter, _ := f.manager.View().ByKey(key)
+		discovered, _ := f.Lookup(cmp.Or(voter.ID, key.MachineID()))
 		endpoints = append(endpoints, discovered.Fleet) // Fleet is the address of the voter's main port, or "".
 	}
 

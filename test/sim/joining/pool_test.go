@@ -224,6 +224,27 @@ func TestMachineJoinsAsSoonAsItHasTheEntry(t *testing.T) {
 	})
 }
 
+func TestPoolMachineGetsAVoteOnlyWithItsKey(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		p := newPool(s)
+		plain := p.voter.AddLearner()
+		genuineKey := p.render1.Key().String()
+		p.render1.Stop()
+		other := p.boot("render1")
+		s.Soon(other.Follows(p.voter))
+
+		p.run(4, "promote", other.ID(), "--yes")
+		p.run(4, "promote", plain.Name, "render1", "--yes")
+		p.run(4, "promote", "render1", "--key="+genuineKey)
+		s.Refused(p.voter.Do(api.Promote.With(api.PromoteRequest{ID: other.ID()}))) // as the web page asks
+		s.Equal(p.voter.View().CountRole(fleet.RoleLearner), 2)
+
+		p.run(0, "promote", "render1", "--key="+other.Key().String())
+		p.run(0, "promote", plain.Name, "render1")
+		s.Soon(other.VotesWith(p.voter), plain.VotesWith(p.voter))
+	})
+}
+
 func TestOnlyThePoolsValidInviteTakesAnEntry(t *testing.T) {
 	sim.Run(t, func(s *sim.Sim) {
 		s.Allow(conditions.InviteFailed.ID)
