@@ -29,32 +29,42 @@ const holdFormat durable.Format = 1
 const MaxLocalHold = 30 * 24 * time.Hour
 
 // HoldHere sets a local hold, which lasts for request.ForMS milliseconds.
-func (s *Service) HoldHere(_ context.Context, _ api.Sender, request api.HoldRequest) (api.Done, error) {
+// The result is incomplete while an attempt runs. pacectl then repeats its request, so the hold cannot end meanwhile.
+func (s *Service) HoldHere(ctx context.Context, _ api.Sender, request api.HoldRequest) (api.Done, error) {
 	if request.ForMS <= 0 || request.ForMS > MaxLocalHold.Milliseconds() {
 		return api.Done{}, api.Refuse("a local hold must end within "+display.Span(MaxLocalHold),
 			"Give a duration such as --for=1h.")
 	}
+	before := s.LocalHold()
 	hold, err := request.Hold(time.Now())
 	if err == nil {
 		err = s.saveHold(hold)
 	}
+	if err == nil {
+		err = s.awaitLoaded(ctx) // An attempt may have restarted this node.
+	}
 	if err != nil {
 		return api.Done{}, err
 	}
-	s.cfg.Logger.Info("This machine is held for "+request.Span(), "event", "held", "login", hold.Login,
-		"reason", hold.Reason)
 
-	text := "This machine is held for " + request.Span() + "."
+	done := api.Done{V: api.DocumentVersion, Text: "This machine is held for " + request.Span() + "."}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.progress.State == fleet.AttemptRunning {
-		text += " An attempt has already started. It will finish, and may reboot or revert."
+		done.Incomplete = "an attempt is still running"
+		done.Text += " An attempt has already started. It will finish, and may reboot or revert."
+	}
+
+	isSameHold := before.On && before.Login == hold.Login && before.Reason == hold.Reason
+	if !isSameHold || done.Incomplete == "" {
+		s.cfg.Logger.Info("This machine is held for "+request.Span(), "event", "held", "login", hold.Login,
+			"reason", hold.Reason)
 	}
 	if self, _ := s.node.View().Member(s.node.ID()); self.Provision.ConfigDigest != "" {
-		text += "\nDespite a local hold, a label, a changed row, a renewal or \"apply\" still brings new values." +
+		done.Text += "\nDespite a local hold, a label, a changed row, a renewal or \"apply\" still brings new values." +
 			"\nTo stop that on all machines, run on a voter: sudo pacectl rollout pause"
 	}
-	return api.Done{V: api.DocumentVersion, Text: text}, nil
+	return done, nil
 }
 
 // ReleaseHere ends the local hold. It does not end a hold that was set on a voter.
