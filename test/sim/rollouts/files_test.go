@@ -95,6 +95,27 @@ func (s *site) wantDrift(h *host, files string) {
 	s.until(driftTime, func() bool { return s.status(h).Drift == files })
 }
 
+func TestPushOfTheSameFilesRepairsOnlyDriftedMachines(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"not reported yet": 0, "reported": driftTime} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 2, func(s *site) {
+				edited := s.hosts[1]
+				s.rollOut(shop("v1"))
+				edited.edit(motd, "Hacked")
+				s.wait(delay)
+
+				s.wantExit(s.startPush(shop("v1")), 0)
+				s.Equal(edited.read(motd), "Hello\n")
+				s.Equal(s.status(edited).Drift, "")
+				s.wantRuns("v1", 3+1)
+
+				s.wantExit(s.startPush(shop("v1")), 0)
+				s.wantRuns("v1", 3+1)
+			})
+		})
+	}
+}
+
 func TestDriftIsAWarningThatStopsNothing(t *testing.T) {
 	run(t, 3, 2, func(s *site) {
 		follower, edited, other := s.hosts[1], s.hosts[3], s.hosts[4]
