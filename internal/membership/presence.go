@@ -112,6 +112,14 @@ func (m *Manager) LastContact(member fleet.Member) lastseen.Contact {
 // LastSeen returns when a member was last online, or zero if that is unknown.
 func (m *Manager) LastSeen(member fleet.Member) time.Time { return m.LastContact(member).At }
 
+// LastOnline is LastSeen, but if that is unknown, it returns when the voters began to miss the member.
+func (m *Manager) LastOnline(member fleet.Member) time.Time {
+	if seen := m.LastSeen(member); !seen.IsZero() {
+		return seen
+	}
+	return time.Now().Add(-m.Absence(member))
+}
+
 // Absence returns for how long no voter has seen a member. Time without a leader does not count.
 func (m *Manager) Absence(member fleet.Member) time.Duration {
 	clock := m.Seen.Clock()

@@ -136,8 +136,7 @@ var (
 	// A machine's scripts see other labels than the fleet's copy shows. [Sign the right
 	// ones](../troubleshooting.md#a-machines-labels-differ).
 	LabelsDiffer = declare("labels-differ", Warning, "pacectl label --all --sign")
-	// A machine has not confirmed that it dropped a removed signer. An offline one counts for a week after the removal.
-	// `pacectl trust --fleet` lists them.
+	// A machine has not confirmed that it dropped a removed signer. `pacectl trust --fleet` lists them.
 	RemovedSignerTrusted = declare("removed-signer-trusted", Warning, "pacectl trust --fleet")
 	// A [limited key](../security/README.md#a-limited-key) is root on a voter, so it can read every secret. Demote that
 	// voter, and promote a machine outside the limit.
