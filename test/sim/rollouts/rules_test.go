@@ -145,7 +145,7 @@ func (s *scenario) checkSelectors(h *host, script string, t *trial) {
 				script, h.Name, t.labels, name, s.meantFor[name])
 		}
 		if !r.seen[name] && !r.failing && s.breaksRole(name, t.labels["role"]) {
-			if earlier := s.warningFor(t, name); earlier != nil {
+			if earlier := s.warningFor(h, t, name); earlier != nil {
 				s.violate("%s on %s gets %s, which has broken %s", script, h.Name, name, earlier.Name)
 			}
 		}
@@ -172,7 +172,7 @@ func (s *scenario) checkCanary(h *host, t *trial) {
 		if name == t.bundle {
 			name += " " + h.variables("PACE_")["BUNDLE"]
 		}
-		if earlier := s.warningFor(t, name); earlier != nil {
+		if earlier := s.warningFor(h, t, name); earlier != nil {
 			s.violate("%s has broken %s, and goes to %s", name, earlier.Name, h.Name)
 		}
 		s.broken[name] = append(s.broken[name], victim{h, t})
@@ -188,8 +188,13 @@ type victim struct {
 // warningFor returns a host whose failure with a change should have kept that change from t, or nil.
 // What fails under the limited key's scripts is a warning only for staging. The other hosts have their own canary,
 // which may be granted in the same step and start first.
-func (s *scenario) warningFor(t *trial, name string) *host {
+// A re-imaged host may retry what has broken its earlier disk, because that reaches no further host.
+func (s *scenario) warningFor(h *host, t *trial, name string) *host {
 	const sameStep = 5 * time.Second
+	wasEarlierDisk := func(v victim) bool { return slices.Contains(s.record(h).overwritten, v.trial) }
+	if slices.ContainsFunc(s.broken[name], wasEarlierDisk) {
+		return nil
+	}
 	for _, earlier := range s.broken[name] {
 		if t.limited && !earlier.trial.limited && t.began.Sub(earlier.trial.began) < sameStep {
 			continue
