@@ -44,6 +44,9 @@ func (w *world) observe() planner.Observations {
 		}
 
 		observed.Settling = w.now-w.electedAt <= 2*tickSeconds
+		if !h.voter && h.absence == "" && h.attempt == 0 { // An earlier leader has noted that this learner is off.
+			observed.Away = with(observed.Away, h.id, true)
+		}
 		if h.voter && h.absence == "" {
 			observed.LostVoters = with(observed.LostVoters, h.id, true)
 		}
