@@ -26,6 +26,7 @@ func noteOlderPinsAndInvites(s *session.Session, voterCount int) {
 	}
 	if len(older) > 0 {
 		s.UI.Note("these invites work only while one of the earlier voters is on: %s. "+
-			"To create a new one, run pacectl invite, with the labels that pacectl invite list shows", ui.List(older))
+			"To create a new one, run pacectl invite, with the labels and --pool that pacectl invite list shows",
+			ui.List(older))
 	}
 }
