@@ -26,13 +26,19 @@ func (s *state) formerNames(request Request) []formerName {
 
 // restoredName returns the machine's name at the time of the push that the attempt restores.
 // It is "" unless the attempt is a rollback that has not succeeded yet, and the machine has been renamed since.
-func (s *state) restoredName() string {
+// original is Request.Original. It is not signed, so it counts only if it is older than the signed number.
+func (s *state) restoredName(original int) string {
 	b := s.Trying
 	if b.Origin.Restores == 0 || b.Serial == s.lastGoodOf(b.Fleet).Serial {
 		return ""
 	}
+
+	restored := b.Origin.Restores
+	if original > 0 {
+		restored = min(restored, original)
+	}
 	for _, former := range b.FormerNames {
-		if b.Origin.Restores < former.Until {
+		if restored < former.Until {
 			return former.Name
 		}
 	}

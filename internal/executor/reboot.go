@@ -164,6 +164,7 @@ func inputsOf(header signed.Header, job Job, good *unpacked) string {
 	job.Baseline = 0
 	job.Carried = nil
 	job.Rejected = nil
+	job.Original = 0
 
 	// Keep only the deletions of secrets that this machine has. Delete also names the secrets of all other machines,
 	// and a new secret for another machine must not make apply run again here.
