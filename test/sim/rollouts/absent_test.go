@@ -37,3 +37,27 @@ func TestRestartedVoterWaitsOnlyForMachinesThatWereOnline(t *testing.T) {
 		}
 	})
 }
+
+func TestVoterWaitsAfterAPowerCutForTheLearnerThatHadReturned(t *testing.T) {
+	run(t, 1, 1, func(s *site) {
+		voter, server := s.hosts[0], s.hosts[1]
+		timePush := func(name string) time.Duration {
+			began := time.Now()
+			s.wantExit(s.startPush(change{name: name}), 0)
+			return time.Since(began)
+		}
+		server.Stop()
+		s.wait(time.Second)
+		usual := timePush("first")
+		s.Soon(server.Start().Follows(voter.Machine))
+		s.wantState(planner.UpToDate, server)
+
+		image := voter.Disk() // A simulated crash still saves the files.
+		voter.Crash()
+		server.Stop()
+		s.Soon(voter.SetDisk(image).Start().Leads)
+		if took := timePush("second"); took < usual+30*time.Second {
+			s.Errorf("the push took %s, and %s without a learner to wait for", took, usual)
+		}
+	})
+}
