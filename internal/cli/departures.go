@@ -86,6 +86,14 @@ func remindOfSecrets(s *session.Session, removed []member) {
 	if names := session.SecretsOn(all.Secrets, removed); len(names) > 0 {
 		s.UI.Note("a removed machine had these secrets: %s. %s", strings.Join(names, ", "), advice)
 	}
+	for _, secret := range all.Secrets {
+		canReturn := func(m member) bool { return m.Pool != nil && slices.Contains(secret.To, m.ID) }
+		if named := slicesx.Filter(removed, canReturn); len(named) > 0 {
+			s.UI.Note("the secret %s still names the id of %s. Whoever joins the pool under that name gets it, "+
+				"even with a new value. To prevent that, remove the secret, or set it with another --to",
+				secret.Name, ui.List(slicesx.Map(named, session.NameOf)))
+		}
+	}
 }
 
 // remindOfRows names the rows that have ended with their machines.

@@ -183,6 +183,7 @@ func (b *Backend) memberStatus(status *membership.Status, m *fleet.Member) api.M
 		System: b.Manager.Seen.Of(m.Key).Facts.System(),
 	}
 	if !selfIsLearner {
+		out.Pool = status.Fleet.PoolOf(m)
 		out.ConnectsFrom = contact.Host
 		out.BehindNAT = contact.BehindNAT
 	}
