@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pace-node/internal/api"
 	"pace-node/internal/bundle/list"
 	"pace-node/internal/bundle/paceyaml"
 	"pace-node/internal/bundle/pack"
-	"pace-node/internal/api"
 	"pace-node/internal/cli/limited"
 	"pace-node/internal/cli/session"
 	"pace-node/internal/cli/setup"
