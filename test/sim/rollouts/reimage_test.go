@@ -276,3 +276,21 @@ func TestReimagingEndsNoStopByItself(t *testing.T) {
 		})
 	}
 }
+
+// The first push carries the secret, so the canary's failure stops the secret too.
+func TestFixReachesThePoolAfterItsFailedCanaryWasReimaged(t *testing.T) {
+	runWithPool(t, 2, func(s *poolSite) {
+		s.wantExit(s.startSecret(first, "--to=role=render"), 0)
+		s.push(change{name: "bad", apply: failsOn(s.renders...)}, "role=render")
+		s.wantProgress(planner.Stopped)
+		runs := s.runsOf("bad")
+
+		s.reimage(runs[0].host)
+		s.wait(time.Minute)
+		s.Equal(len(s.runsOf("bad")), len(runs))
+		s.Equal(s.leader().Fleet().Rollout.Remedy, "pacectl push FOLDER --only=role=render")
+
+		s.push(change{name: "fix"}, "role=render")
+		s.wantInstalled("fix", s.renders...)
+	})
+}
