@@ -46,3 +46,14 @@ func TestOnlyTheLatestReplacedKeysStayRevoked(t *testing.T) {
 	refused(t, s, cmd(Rekey{ID: machine.ID, OldKey: key(last), Key: key(last - 1), Format: Format, Pool: pool}))
 	refused(t, s, cmd(Rekey{ID: machine.ID, OldKey: key(last - 1), Key: key(99), Format: Format, Pool: pool}))
 }
+
+func TestSurveyOfTheOldDiskIsNoAnswerOfTheNewOne(t *testing.T) {
+	old, fresh := &Member{ID: id(1), Key: key(1)}, &Member{ID: id(1), Key: key(2)}
+	answers := Memory[string]{}
+	answers.Set(old, "trusts the key")
+
+	_, found := answers.Get(old)
+	equal(t, found, true)
+	_, found = answers.Get(fresh)
+	equal(t, found, false)
+}

@@ -176,3 +176,19 @@ func TestTimeOfADownloadAddsUpOverItsTries(t *testing.T) {
 		}
 	}
 }
+
+func TestNewDiskStartsWithoutTheOldOnesDownload(t *testing.T) {
+	o := newOffice(1e6)
+	o.add(2, fleet.Bundle{Digest: "video", Size: 1e6, LargeSize: 5e9})
+	for range 120 {
+		o.second()
+	}
+	o.tracker.End(o.now, "m00", Aborted)
+
+	o.tracker.Forget("m00")
+	for id, isKept := range map[string]bool{"m00": false, "m01": true} {
+		if spent := o.tracker.Status(o.now, id, "office").Spent; (spent != Spent{}) != isKept {
+			t.Errorf("%s has spent %+v", id, spent)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package joining
 
 import (
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -321,5 +322,19 @@ func TestRefusedTwinJoinsOnceItHasItsOwnName(t *testing.T) {
 		p.staysOut(twin, fleet.ObstacleRunning)
 		twin.Restart(sim.Named("render2"), sim.Joining(p.invite))
 		s.Within(comesBackWithin, twin.Follows(p.voter), p.voter.IsOK, p.holds(p.render1))
+	})
+}
+
+func TestLogNamesTheMachineOfAReplacedKey(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		p := newPool(s)
+		action := fleet.NewCommand(fleet.Audit{What: "marker"}, p.render1.Key().String(), time.Now().Unix())
+		_, err := p.voter.Propose(s.Context(), action)
+		s.Must(err)
+		s.Soon(p.render1.Reimage().Follows(p.voter))
+
+		entries := sim.Ask(p.voter, api.GetAudit, api.None{}).Entries
+		at := slices.IndexFunc(entries, func(e api.AuditEntry) bool { return e.Did == "marker" })
+		s.Equal(entries[at].ByName, "render1")
 	})
 }

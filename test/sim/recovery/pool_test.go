@@ -113,3 +113,20 @@ func TestFormerVoterOfAPoolKeepsItsIDUntilItLeaves(t *testing.T) {
 		s.Equal(m.ID(), id)
 	})
 }
+
+func TestUnknownMachineWaitsAtAPoolsMachineThatHasRecovered(t *testing.T) {
+	sim.Run(t, func(s *sim.Sim) {
+		s.Allow(recoveredElsewhere, "fleet-unreachable", conditions.RecoveryUnfinished.ID)
+		old := s.Founder()
+		m := joinPool(s, old)
+		m.Stop()
+		late := old.AddLearner()
+		old.Crash()
+		s.Must(m.Start().Recover())
+
+		s.Refused(late.Follow(m, m.Endpoint()), "approval")
+		s.Soon(late.WaitsAt(m))
+		s.Equal(late.API().Manager.Status().OtherVoters()[0].ID, m.ID())
+		m.Enroll(late)
+	})
+}

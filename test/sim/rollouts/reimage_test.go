@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"pace-node/internal/api/conditions"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/machine/config"
@@ -292,5 +293,25 @@ func TestFixReachesThePoolAfterItsFailedCanaryWasReimaged(t *testing.T) {
 
 		s.push(change{name: "fix"}, "role=render")
 		s.wantInstalled("fix", s.renders...)
+	})
+}
+
+func TestReplacedDiskDeletesItsSecretsWhenItReturns(t *testing.T) {
+	runWithPool(t, 1, func(s *poolSite) {
+		s.Allow(conditions.OwnKeyRevoked.ID, conditions.InviteFailed.ID)
+		old := s.renders[0]
+		s.giveRowHelper(s.leader(), 30*24*time.Hour)
+		s.rollOut(v1)
+		s.wantExit(s.startSecret(first, "--to=role=render"), 0)
+		old.Stop()
+
+		next := s.boot(sim.Joining(s.invite), sim.Named(old.Name))
+		s.acceptInvite(next)
+		s.Soon(func() bool { return next.installed() == "v1" })
+		s.Contains(s.wantExit(s.pacectl("log"), 0), "got a new key", "old certificate expires")
+
+		s.Equal(len(old.holders(first)) > 0, true)
+		old.Start()
+		s.Soon(func() bool { return len(old.holders(first)) == 0 })
 	})
 }
