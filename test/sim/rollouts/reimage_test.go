@@ -3,6 +3,7 @@ package rollouts
 import (
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -313,5 +314,23 @@ func TestReplacedDiskDeletesItsSecretsWhenItReturns(t *testing.T) {
 		s.Equal(len(old.holders(first)) > 0, true)
 		old.Start()
 		s.Soon(func() bool { return len(old.holders(first)) == 0 })
+	})
+}
+
+func TestInventoryFailsWhileANewDiskFailsWithItsRow(t *testing.T) {
+	runWithPool(t, 2, func(s *poolSite) {
+		h := s.renders[0]
+		s.deliver(0, "name,n m01,1 m02,2")
+		var isBroken atomic.Bool
+		s.rollOut(change{name: "v1", apply: failsIf(func(on *host) bool { return on == h && isBroken.Load() })})
+
+		isBroken.Store(true)
+		s.reimage(h)
+		s.wantState(planner.Failed, h)
+		s.deliver(config.ExitFailed, "name,n m01,1 m02,3")
+
+		isBroken.Store(false)
+		s.wantWhole(h, func() bool { return h.installed() == "v1" })
+		s.deliver(0, "name,n m01,1 m02,3")
 	})
 }
