@@ -215,7 +215,8 @@ func (s *scenario) loseNewerSecret() {
 	s.until(patience, func() bool { return set.hasExited() || slices.ContainsFunc(s.hosts, hasIt) })
 	s.loseVotersBut(s.recoveries.backupOf, false)
 	s.until(2*patience, func() bool { return s.leader().Running() && s.leader().Resume() == nil })
-	s.until(patience, s.setSecretAt(-skew, secretInTemplates, s.name("value"), nil).hasExited)
+	// Each host may reboot for it, one after the other.
+	s.until(3*patience, s.setSecretAt(-skew, secretInTemplates, s.name("value"), nil).hasExited)
 	s.settle()
 }
 
