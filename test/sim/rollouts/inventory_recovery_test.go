@@ -6,6 +6,7 @@ import (
 
 	"pace-node/internal/api/conditions"
 	"pace-node/internal/planner"
+	"pace-node/internal/provision/helper"
 	"pace-node/test/sim"
 )
 
@@ -183,4 +184,34 @@ func TestRowsDoNotReplaceTheValuesOfAHelperThatARecoveryHasLost(t *testing.T) {
 			s.wantValues(cedar, "got=2")
 		})
 	}
+}
+
+func TestValuesForALostLabelAreOutdated(t *testing.T) {
+	runWithInventory(t, 1, 1, func(s *inventorySite) {
+		alder, birch := s.hosts[0], s.hosts[1]
+		c := s.newCopy(0)
+		c.amend = func(input helper.Input, answer *helper.Answer) {
+			answer.Configuration = map[string]string{"rack": input.Pace.Labels["rack"]}
+		}
+		s.giveCopy(alder, c)
+		s.awaitLeader()
+		s.wait(noticeTime)
+		s.rollOut(v1)
+		backup := alder.Backup()
+
+		// The hold keeps the bundle from running, so only the stored values tell of the label.
+		s.typeOn(birch, 0, "hold", "--for=1d")
+		s.wantState(planner.Held, birch)
+		s.label(s.key, exitDeferred, birch.Name, "rack=7")
+		s.until(patience, func() bool { return birch.values() == "rack=7" })
+		alder.Stop()
+		s.typeOn(birch, 0, "release")
+
+		s.restore(backup, birch)
+		s.wait(time.Minute)
+		s.Equal(s.status(birch).Configuration, planner.Outdated)
+		s.resume()
+		s.wantState(planner.UpToDate, birch)
+		s.Equal(birch.values(), "rack=")
+	})
 }
