@@ -136,8 +136,8 @@ func TestUntouchedLargeFilesAreCopiedOnce(t *testing.T) {
 		check(t, m.start(m.stages(failing, 0)))
 		m.ends(online, messages.Failed, 2)
 
-		// Two names never share a file, so the script's edit leaves the other one as it is.
-		twins := m.videoPush(4, "four", files{"a": music, "b": music}, "echo >>a", "! cmp -s a b")
+		// Two names never share a file, so what a script does to one leaves the other as it is.
+		twins := m.videoPush(4, "four", files{"a": music, "b": music}, "chmod 600 a", `test -n "$(find b -perm 644)"`)
 		m.applies(m.stages(twins, len(music)))
 		m.ran("one one two three undo-three two four")
 		m.hasStaged(0)
@@ -416,7 +416,12 @@ func TestTheNextPushReusesNoTouchedFile(t *testing.T) {
 		t.Run(touch.name, func(t *testing.T) {
 			t.Parallel()
 			m := newMachine(t, "")
-			m.applies(m.stages(m.videoPush(1, "one", nil, "OUT='"+t.TempDir()+"'", touch.line), len(video)))
+			check(t, m.start(m.stages(m.videoPush(1, "one", nil, "OUT='"+t.TempDir()+"'", touch.line), len(video))))
+			if touch.keepsBytes {
+				m.ends(online, messages.Applied, 1)
+			} else {
+				m.ends(online, messages.Failed, 0)
+			}
 			m.applies(m.stages(m.videoPush(2, "two", nil), len(video)))
 		})
 	}
@@ -460,14 +465,12 @@ func TestARevertGetsTheSignedBytesOrSkipsApply(t *testing.T) {
 	}
 }
 
-func TestARevertSkipsAnApplyThatHasMovedItsFile(t *testing.T) {
+func TestARevertBringsBackAFileThatApplyHasMoved(t *testing.T) {
 	m := newMachine(t, "")
-	m.applies(m.stages(m.videoPush(1, "one", nil, "mv media/video '"+t.TempDir()+"'"), len(video)))
+	m.applies(m.stages(m.videoPush(1, "one", nil, "mv media/video '"+t.TempDir()+"'/$$"), len(video)))
 	check(t, m.start(m.bundle(2, "two", "false")))
-	if status := m.ends(online, messages.Failed, 0); !strings.Contains(status.RevertError, videoPath) {
-		t.Errorf("the error does not name the file: %q", status.RevertError)
-	}
-	m.ran("one two undo-two")
+	m.ends(online, messages.Failed, 1)
+	m.ran("one two undo-two one")
 }
 
 func TestScriptsSeeTheirOwnChangesButNotThoseOfAnotherPush(t *testing.T) {
@@ -585,6 +588,7 @@ func TestARevertUsesTheGoodCopyOfAnotherPush(t *testing.T) {
 	m := newMachine(t, "")
 	first := m.applies(m.stages(m.videoPush(1, "one", nil), len(video)))
 	check(t, os.Truncate(m.pathIn(first, videoPath), 1))
+	check(t, os.Remove(filepath.Join(m.home.Dir, "work", "bundle", videoPath))) // It is the same file, and in the way.
 
 	check(t, m.start(m.stages(m.videoPush(2, "two", nil, "false"), len(video))))
 	m.ends(online, messages.Failed, 1)

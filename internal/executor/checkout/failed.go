@@ -1,0 +1,115 @@
+package checkout
+
+// This file moves away what has changed at pushed paths during a failed attempt. Such a file would block the push that
+// fixes the cause, and the previous bundle would run with it.
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+)
+
+const (
+	// changedFile, in the folder of an attempt, lists the last good bundle's paths that were in the way before it began.
+	changedFile = "changed.json"
+
+	// failedDir, in Folder.Dir, has a numbered folder for each attempt whose changes were moved away.
+	failedDir = setAsideDir + "/failed"
+	// KeptFailures is how many of those folders stay. Otherwise a push that fails every day would fill the disk.
+	KeptFailures = 5
+)
+
+// Moved is a file or folder that has left the lasting folder.
+type Moved struct{ From, To string }
+
+// NoteChanged records, before the attempt of next begins, which paths of good hold something foreign.
+// A push may drop a database that a service has changed. That database must stay in use if the push fails.
+func (f Folder) NoteChanged(ctx context.Context, good, next Bundle) error {
+	inTheWay, err := f.inTheWayOfOnly(ctx, good, next)
+	if err != nil {
+		return err
+	}
+	changed := list{}
+	for _, name := range inTheWay {
+		changed[name] = entry{}
+	}
+	return changed.write(filepath.Join(f.attemptDir(next.Attempt), changedFile))
+}
+
+// inTheWayOfOnly returns what is in the way of b, at the paths that other lacks.
+func (f Folder) inTheWayOfOnly(ctx context.Context, b, other Bundle) ([]string, error) {
+	shared, err := f.sourceOf(other)
+	if err != nil {
+		return nil, err
+	}
+	return f.inTheWay(ctx, b, shared.list)
+}
+
+func (f Folder) inTheWay(ctx context.Context, b Bundle, except list) ([]string, error) {
+	v, err := f.open(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	defer v.root.Close()
+	isExcepted := func(name string) bool { _, found := except[name]; return found }
+	p, err := v.planFor(slices.DeleteFunc(v.wanted.list.names(), isExcepted))
+	if err != nil {
+		return nil, err
+	}
+	return p.inTheWay, nil
+}
+
+// SetAsideChanged moves away what has changed during the attempt of failed, at its own paths and at those of good.
+// good may be empty. A file that cannot be moved stays, and the next attempt names it.
+func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle) (moved []Moved) {
+	if !f.Has(failed) { // No script has run, or this is done already.
+		return nil
+	}
+	names, _ := f.inTheWay(ctx, failed, nil)
+	notePath := filepath.Join(f.attemptDir(failed.Attempt), changedFile)
+	if earlier, err := readList(notePath); err == nil && exists(notePath) {
+		dropped, _ := f.inTheWayOfOnly(ctx, good, failed)
+		names = append(names, slices.DeleteFunc(dropped, func(name string) bool { _, was := earlier[name]; return was })...)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	kept := f.keptFailures()
+	place := f.failurePath(slices.Max(append(kept, 0)) + 1)
+	f.LargeFiles.Relink(func() {
+		for _, name := range names {
+			m := Moved{From: filepath.Join(f.Path(), name), To: filepath.Join(place, name)}
+			if f.move(f.relative(m.From), f.relative(m.To)) == nil {
+				moved = append(moved, m)
+			}
+		}
+	})
+	if len(moved) == 0 {
+		f.LargeFiles.RemoveAll(place)
+		return nil
+	}
+	for _, number := range kept[min(len(kept), KeptFailures-1):] {
+		f.LargeFiles.RemoveAll(f.failurePath(number))
+	}
+	return moved
+}
+
+func (f Folder) failurePath(number int) string {
+	return filepath.Join(f.Dir, failedDir, strconv.Itoa(number))
+}
+
+// keptFailures returns the numbers in failedDir, newest first.
+func (f Folder) keptFailures() (numbers []int) {
+	entries, _ := os.ReadDir(filepath.Join(f.Dir, failedDir)) // It is missing until the first failure.
+	for _, entry := range entries {
+		if number, err := strconv.Atoi(entry.Name()); err == nil {
+			numbers = append(numbers, number)
+		}
+	}
+	slices.SortFunc(numbers, func(a, b int) int { return cmp.Compare(b, a) })
+	return numbers
+}

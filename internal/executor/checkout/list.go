@@ -1,0 +1,216 @@
+package checkout
+
+// This file keeps the lists of pushed files.
+//
+// workDir has the list of each bundle that may have files in the lasting folder. A list is named CONTENT.begun from
+// before the first change. It becomes CONTENT.done when the folder has only that bundle, and the other lists go.
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pace-node/internal/executor/largefiles"
+	"pace-node/internal/executor/workdir"
+	"pace-node/internal/system/durable"
+)
+
+const (
+	// listFile is in the folder of an attempt.
+	listFile   = "pushed.json"
+	listFormat = durable.Format(1)
+
+	begun = ".begun"
+	done  = ".done"
+)
+
+// entry is a file, folder or link as a push has brought it.
+type entry struct {
+	Mode  fs.FileMode      `json:"mode"`
+	Size  int64            `json:"size,omitempty"` // of a small file
+	Sum   string           `json:"sum,omitempty"`  // of a small file, or of a link's target
+	Large *largefiles.File `json:"large,omitempty"`
+}
+
+// list has the entries of a bundle by their names, with forward slashes.
+type list map[string]entry
+
+// names returns each folder before its content.
+func (l list) names() []string { return slices.Sorted(maps.Keys(l)) }
+
+// storedList is the content of listFile. Its names are quoted, because JSON holds only valid UTF-8.
+type storedList struct {
+	Entries map[string]entry `json:"entries"`
+}
+
+// readList returns an empty list if the file is missing.
+func readList(path string) (list, error) {
+	var stored storedList
+	if err := durable.ReadJSON(path, listFormat, &stored); err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
+	}
+	l := list{}
+	for quoted, e := range stored.Entries {
+		name, err := strconv.Unquote(quoted)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read %s: %w", path, err)
+		}
+		l[name] = e
+	}
+	return l, nil
+}
+
+func (l list) write(path string) error {
+	stored := storedList{Entries: map[string]entry{}}
+	for name, e := range l {
+		stored.Entries[strconv.Quote(name)] = e
+	}
+	return durable.WriteJSON(path, stored, 0o600)
+}
+
+// WriteEmptyList says that the bundle of an attempt puts nothing into the lasting folder.
+// Call it before unpacking, because a folder without a list is never deleted; see HasList.
+func (f Folder) WriteEmptyList(attempt int64) error {
+	return os.WriteFile(filepath.Join(f.attemptDir(attempt), listFile), []byte("{}"), 0o600)
+}
+
+// WriteList lists the bundle that was just unpacked for an attempt.
+func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
+	l, err := describe(f.ownCopy(attempt), large)
+	if err != nil {
+		return err
+	}
+	return l.write(filepath.Join(f.attemptDir(attempt), listFile))
+}
+
+// HasList reports whether an attempt's bundle folder is only a copy.
+// Otherwise an earlier version has begun the attempt, and its scripts run in that folder.
+func (f Folder) HasList(attempt int64) bool {
+	return exists(filepath.Join(f.attemptDir(attempt), listFile))
+}
+
+// describe lists a folder in which no script has run. It does not read the large files.
+func describe(folder string, large []largefiles.File) (list, error) {
+	l := list{}
+	for _, file := range large {
+		l[file.Name] = entry{Mode: file.Mode, Large: &file}
+	}
+	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
+		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
+		if err == nil && path != folder && l[name].Large == nil {
+			l[name], err = describeFile(path)
+		}
+		return err
+	})
+	return l, err
+}
+
+func describeFile(path string) (entry, error) {
+	info, err := os.Lstat(path)
+	switch {
+	case err != nil:
+		return entry{}, err
+	case info.IsDir():
+		return entry{Mode: info.Mode()}, nil
+	case info.Mode().Type() == fs.ModeSymlink:
+		target, err := os.Readlink(path)
+		return entry{Mode: info.Mode(), Sum: sumOfText(target)}, err
+	}
+
+	file, err := os.Open(path)
+	if err != nil {
+		return entry{}, err
+	}
+	defer file.Close()
+	sum, err := sumOf(file, info.Size())
+	return entry{Mode: info.Mode(), Size: info.Size(), Sum: sum}, err
+}
+
+// sumOf reads at most one byte more than size, because a file may keep growing.
+func sumOf(content io.Reader, size int64) (string, error) {
+	sum := sha256.New()
+	_, err := io.Copy(sum, io.LimitReader(content, size+1))
+	return fmt.Sprintf("%x", sum.Sum(nil)), err
+}
+
+func sumOfText(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
+
+// source is where a swap gets the files of a bundle.
+type source struct {
+	list     list
+	listPath string
+	folder   string
+}
+
+func (f Folder) sourceOf(b Bundle) (source, error) {
+	dir := f.attemptDir(b.Attempt)
+	if !f.HasList(b.Attempt) {
+		dir = filepath.Join(dir, beforeDir)
+	}
+	s := source{listPath: filepath.Join(dir, listFile), folder: filepath.Join(dir, workdir.FilesDir)}
+	if _, err := os.Lstat(s.listPath); err != nil {
+		return s, err
+	}
+	var err error
+	s.list, err = readList(s.listPath)
+	return s, err
+}
+
+// CanSwap reports whether b has a list, or was adopted.
+func (f Folder) CanSwap(b Bundle) bool {
+	return f.HasList(b.Attempt) || exists(filepath.Join(f.attemptDir(b.Attempt), beforeDir, listFile))
+}
+
+// Has reports whether the last swap was for the files of b, and is complete.
+func (f Folder) Has(b Bundle) bool { return exists(f.inWork(b.Content + done)) }
+
+// listPaths returns the lists of all bundles that may have files in the lasting folder.
+func (f Folder) listPaths() (paths []string) {
+	entries, _ := os.ReadDir(f.inWork("")) // Without a list, no file counts as pushed.
+	for _, e := range entries {
+		if ext := filepath.Ext(e.Name()); ext == begun || ext == done {
+			paths = append(paths, f.inWork(e.Name()))
+		}
+	}
+	return paths
+}
+
+// begin records that the folder may have files of b. It needs no free space, because a revert may find none.
+func (f Folder) begin(b Bundle, listPath string) error {
+	for _, path := range f.listPaths() {
+		if stem, isDone := strings.CutSuffix(path, done); isDone {
+			if err := durable.Rename(path, stem+begun); err != nil {
+				return err
+			}
+		}
+	}
+
+	own := f.inWork(b.Content + begun)
+	if exists(own) || os.Link(listPath, own) == nil {
+		return durable.SyncFolder(filepath.Dir(own))
+	}
+	content, err := os.ReadFile(listPath)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFileAtomic(own, content, 0o600, nil)
+}
+
+// end records that the folder has only the files of b.
+func (f Folder) end(b Bundle) (err error) {
+	own := f.inWork(b.Content)
+	for _, path := range f.listPaths() {
+		if path != own+begun {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}
+	return errors.Join(err, durable.Rename(own+begun, own+done))
+}

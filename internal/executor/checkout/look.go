@@ -1,0 +1,277 @@
+package checkout
+
+// This file compares the lasting folder with the lists. It changes no file.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"pace-node/internal/executor/largefiles"
+	"pace-node/internal/system/durable"
+)
+
+// view is the open lasting folder. Other accounts may own parts of it, so its files are opened only through root.
+type view struct {
+	ctx    context.Context
+	folder Folder
+	path   string // see Folder.Path
+	root   *os.Root
+
+	wanted    source
+	had       list                       // by the earlier lists
+	versions  map[string][]entry         // of the earlier lists, by names in lower case, as a disk may ignore case
+	unwritten map[string]largefiles.Copy // by their paths in Folder.Dir
+}
+
+// open returns a view for a swap to b. It creates the lasting folder if needed. Close the view's root.
+func (f Folder) open(ctx context.Context, b Bundle) (*view, error) {
+	wanted, err := f.sourceOf(b)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(durable.MakeFolder(f.inWork("")), os.MkdirAll(f.Path(), 0o755)); err != nil {
+		return nil, err
+	}
+	return f.openFor(ctx, wanted)
+}
+
+func (f Folder) openFor(ctx context.Context, wanted source) (v *view, err error) {
+	v = &view{
+		ctx: ctx, folder: f, path: f.Path(), wanted: wanted,
+		had: list{}, versions: map[string][]entry{}, unwritten: f.LargeFiles.Unwritten(),
+	}
+	for _, listPath := range f.listPaths() {
+		l, _ := readList(listPath) // Without its list, a file does not count as pushed.
+		for name, e := range l {
+			v.had[name] = e
+			v.versions[strings.ToLower(name)] = append(v.versions[strings.ToLower(name)], e)
+		}
+	}
+	v.root, err = os.OpenRoot(v.path)
+	return v, err
+}
+
+// inHome returns the path of name in Folder.Dir.
+func (v *view) inHome(name string) string { return v.folder.relative(filepath.Join(v.path, name)) }
+
+// plan looks at the paths of all lists.
+func (v *view) plan() (plan, error) {
+	all := maps.Clone(v.had)
+	maps.Copy(all, v.wanted.list)
+	return v.planFor(all.names())
+}
+
+// planFor looks only at names, which must be sorted.
+func (v *view) planFor(names []string) (plan, error) {
+	isFolder := map[string]bool{}
+	var spots []spot
+	for _, name := range names {
+		s := spot{name: name}
+		if e, isWanted := v.wanted.list[name]; isWanted {
+			s.wanted = &e
+		}
+		if info := v.lstat(name, isFolder); info != nil {
+			s.found = v.find(name, info, s.wanted)
+		}
+		spots = append(spots, s)
+	}
+	return decide(spots), v.ctx.Err() // A large file that was not read to its end looks foreign.
+}
+
+// lstat returns nil if name is missing, or is only reached through a link. isFolder remembers the answers for parents.
+func (v *view) lstat(name string, isFolder map[string]bool) fs.FileInfo {
+	parent := path.Dir(name)
+	if _, isKnown := isFolder[parent]; !isKnown && parent != "." {
+		info := v.lstat(parent, isFolder)
+		isFolder[parent] = info != nil && info.IsDir()
+	}
+	if parent != "." && !isFolder[parent] {
+		return nil
+	}
+	info, err := v.root.Lstat(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return unreadable{}
+	}
+	return info
+}
+
+// unreadable stands for an entry that the disk cannot describe. It matches no list.
+type unreadable struct{ fs.FileInfo }
+
+func (unreadable) IsDir() bool       { return false }
+func (unreadable) Mode() fs.FileMode { return fs.ModeIrregular }
+
+func (v *view) find(name string, info fs.FileInfo, wanted *entry) finding {
+	switch {
+	case info.IsDir():
+		return v.findFolder(name, info, wanted)
+	case wanted != nil && v.matches(name, info, *wanted):
+		return v.findEqualFile(name, info, *wanted)
+	case v.isPushed(name, info):
+		return pushedFile
+	}
+	return foreignEntry
+}
+
+func (v *view) findFolder(name string, info fs.FileInfo, wanted *entry) finding {
+	switch {
+	case wanted == nil:
+		if !v.wasFolder(name) {
+			return foreignEntry
+		}
+	case wanted.Mode.IsDir():
+		hasMode := func(e entry) bool { return e.Mode == info.Mode() }
+		if !hasMode(*wanted) && slices.ContainsFunc(v.versionsOf(name), hasMode) {
+			return pushedFolder
+		}
+	case v.isPushed(name, info):
+		return pushedFolder
+	}
+	return usedFolder
+}
+
+// findEqualFile is for a file with the wanted content. A script may have changed its mode or owner.
+func (v *view) findEqualFile(name string, info fs.FileInfo, wanted entry) finding {
+	lasting, own := filepath.Join(v.path, name), filepath.Join(v.wanted.folder, name)
+	switch {
+	case !info.Mode().IsRegular() || isSameFile(info, own):
+		return wantedFile
+	case wanted.Large == nil && hasSameAccess(lasting, own): // A large file must be a link, which saves its space.
+		return wantedFile
+	case largefiles.IsOpenForWriting(lasting) && !v.unwritten[v.inHome(name)].IsSpoiled:
+		return heldFile
+	}
+	return pushedFile
+}
+
+func isSameFile(info fs.FileInfo, path string) bool {
+	other, err := os.Lstat(path)
+	return err == nil && os.SameFile(info, other)
+}
+
+func hasSameAccess(one, other string) bool {
+	first, firstErr := largefiles.StampOf(one)
+	second, secondErr := largefiles.StampOf(other)
+	return firstErr == nil && secondErr == nil && first.Access == second.Access
+}
+
+func (v *view) versionsOf(name string) []entry { return v.versions[strings.ToLower(name)] }
+
+func (v *view) wasFolder(name string) bool {
+	return slices.ContainsFunc(v.versionsOf(name), func(e entry) bool { return e.Mode.IsDir() })
+}
+
+// isPushed reports whether name and all below it is as an earlier list has it.
+func (v *view) isPushed(name string, info fs.FileInfo) bool {
+	if !info.IsDir() {
+		return slices.ContainsFunc(v.versionsOf(name), func(e entry) bool { return v.matches(name, info, e) })
+	}
+	if name != "." && !v.wasFolder(name) {
+		return false
+	}
+
+	folder, err := v.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	defer folder.Close()
+	children, err := folder.Readdirnames(0)
+	return err == nil && !slices.ContainsFunc(children, func(child string) bool {
+		info, err := v.root.Lstat(path.Join(name, child))
+		return err != nil || !v.isPushed(path.Join(name, child), info)
+	})
+}
+
+// matches reports whether a file or link has the content of e.
+func (v *view) matches(name string, info fs.FileInfo, e entry) bool {
+	if info.Mode().Type() != e.Mode.Type() || info.IsDir() {
+		return false
+	}
+	if e.Mode.Type() == fs.ModeSymlink {
+		target, err := v.root.Readlink(name)
+		return err == nil && sumOfText(target) == e.Sum
+	}
+
+	size := e.Size
+	if e.Large != nil {
+		if known := v.unwritten[v.inHome(name)]; known.ID == e.Large.ID {
+			return true
+		}
+		size = e.Large.Size
+	}
+	if info.Size() != size {
+		return false
+	}
+	file, err := openRegular(v.root, name, info)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	if e.Large != nil {
+		return e.Large.IsIn(v.ctx, file)
+	}
+	sum, err := sumOf(file, size)
+	return err == nil && sum == e.Sum
+}
+
+// openRegular opens the file that info describes. Its folder's owner may have swapped it for a pipe or a link since.
+func openRegular(root *os.Root, name string, info fs.FileInfo) (*os.File, error) {
+	file, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	if opened, err := file.Stat(); err != nil || !os.SameFile(info, opened) {
+		file.Close()
+		return nil, fs.ErrInvalid
+	}
+	return file, nil
+}
+
+// InTheWayError says that pushed paths hold something that no push has brought.
+type InTheWayError struct {
+	Path   string // the first one
+	Others int
+}
+
+// Files names the first path, and counts the others.
+func (e *InTheWayError) Files() string {
+	if e.Others == 0 {
+		return e.Path
+	}
+	return fmt.Sprintf("%s (and %d more)", e.Path, e.Others)
+}
+
+func (e *InTheWayError) Error() string {
+	return e.Files() + " is not as a push has brought it, and may hold data; " +
+		"push the file under another name, or move the machine's file away"
+}
+
+func (v *view) refuse(inTheWay []string) error {
+	if len(inTheWay) == 0 {
+		return nil
+	}
+	return &InTheWayError{Path: filepath.Join(v.path, inTheWay[0]), Others: len(inTheWay) - 1}
+}
+
+// Test returns an *InTheWayError if a swap to b would.
+func (f Folder) Test(ctx context.Context, b Bundle) error {
+	v, err := f.open(ctx, b)
+	if err != nil {
+		return err
+	}
+	defer v.root.Close()
+	p, err := v.planFor(v.wanted.list.names())
+	if err != nil {
+		return err
+	}
+	return v.refuse(p.inTheWay)
+}
