@@ -53,7 +53,7 @@ func TestWindowsSharesOnlyUntouchedLargeFiles(t *testing.T) {
 		wantSerial int64 // of the machine's bundle afterwards
 	}{
 		{nil, true, 1},
-		{edit, false, 2},
+		{edit, false, 0},
 		{nil, true, 3},
 		{func(path string) error { return errors.Join(move(path), errFails) }, false, 3},
 		{func(path string) error { return errors.Join(edit(path), errFails) }, false, 0},

@@ -4,14 +4,17 @@ package checkout
 // The last good one becomes the lasting folder where it is, because services and virtual environments know its path.
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
-	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/workdir"
 	"pace-node/internal/system/durable"
 )
@@ -30,45 +33,48 @@ func (f Folder) adopted() (attempt int64, isAdopted bool) {
 }
 
 // Adopt makes the folder of good the lasting one, if good has no list. Call it before each attempt; next is its bundle.
-// The files that next may replace count as pushed, and get a second name in beforeDir, for a revert.
+// The files that a swap may replace get a second name in beforeDir, for a revert. Those are the files that good is
+// known to have brought, and any other file at a path of next.
 func (f Folder) Adopt(good, next Bundle) error {
-	isOther := func(list string) bool {
-		return list != f.inWork(good.Content+begun) && list != f.inWork(good.Content+done)
-	}
+	isOther := func(list string) bool { return !strings.HasPrefix(list, f.inWork(good.Content)) }
 	if f.HasList(good.Attempt) || !exists(f.ownCopy(good.Attempt)) || slices.ContainsFunc(f.listPaths(), isOther) {
 		return nil
 	}
-	if err := f.pointTo(good.Attempt); err != nil {
-		return err
-	}
 	coming, err := f.sourceOf(next)
-	if err != nil {
+	if err = cmp.Or(err, f.pointTo(good.Attempt)); err != nil {
 		return err
 	}
 
-	from := f.ownCopy(good.Attempt)
-	if good.Content == next.Content { // Then the pushed files are known.
-		from = coming.folder
+	before, err := f.sourceOf(good)
+	from, adding := f.ownCopy(good.Attempt), list{}
+	for name := range coming.list {
+		adding[name] = entry{MayBeData: true}
 	}
-	dir := filepath.Join(f.attemptDir(good.Attempt), beforeDir)
-	before := filepath.Join(dir, workdir.FilesDir)
-	large, err := f.linkAll(from, before, coming)
-	if err != nil {
+	switch isFirst := errors.Is(err, fs.ErrNotExist); {
+	case err != nil && !isFirst:
+		return err
+	case good.Content == next.Content:
+		from, adding = coming.folder, coming.list
+	case isFirst:
+		maps.Copy(adding, f.knownIn(good.Attempt))
+	}
+
+	if err := f.linkAll(from, before, adding); err != nil {
 		return err
 	}
-	l, err := describe(before, large)
-	if err == nil {
-		err = errors.Join(l.write(filepath.Join(dir, listFile)), workdir.Sync(dir, nil))
+	if err := workdir.Sync(filepath.Dir(before.folder), nil); err != nil {
+		return err
 	}
-	if err != nil {
+	if err := before.list.write(before.listPath); err != nil {
 		return err
 	}
 	for _, outdated := range f.listPaths() {
-		if err := os.Remove(outdated); err != nil {
-			return err
-		}
+		_ = os.Remove(outdated) // If it stays, the added files are in the way.
 	}
-	return errors.Join(f.begin(good, filepath.Join(dir, listFile)), f.end(good))
+	if err := f.begin(good, before.listPath); err != nil {
+		return err
+	}
+	return f.end(good)
 }
 
 // pointTo makes the folder of an attempt the lasting one.
@@ -85,35 +91,55 @@ func (f Folder) pointTo(attempt int64) error {
 	return durable.WriteFileAtomic(f.inWork(adoptedFile), []byte(number), 0o600, nil)
 }
 
-// linkAll gives a second name in before to each file in from whose path coming has.
-// It returns those that are large files of coming.
-func (f Folder) linkAll(from, before string, coming source) (large []largefiles.File, err error) {
-	unwritten := f.LargeFiles.Unwritten()
-	links := map[string]string{}
-	for name := range coming.list {
-		if path := f.relative(filepath.Join(from, name)); unwritten[path].ID != "" {
-			links[f.relative(filepath.Join(before, name))] = path
-		}
+// linkAll adds to before each file of adding that is in the folder from.
+func (f Folder) linkAll(from string, before source, adding list) error {
+	if err := os.MkdirAll(before.folder, 0o700); err != nil {
+		return err
 	}
+	home, err := os.OpenRoot(f.Dir)
+	if err != nil {
+		return err
+	}
+	defer home.Close()
+	old := func(name string) string { return f.relative(filepath.Join(from, name)) }
+	second := func(name string) string { return f.relative(filepath.Join(before.folder, name)) }
 
-	err = os.MkdirAll(before, 0o755)
+	links := map[string]string{}
+	for name := range adding {
+		links[second(name)] = old(name)
+	}
 	f.LargeFiles.Share(links, func() {
-		isFolder := map[string]bool{from: true}
-		for _, name := range coming.list.names() {
-			old, second := filepath.Join(from, name), filepath.Join(before, name)
-			info, _ := os.Lstat(old)
-			switch e := coming.list[name]; {
-			case info == nil || !isFolder[filepath.Dir(old)]:
+		for _, name := range adding.names() {
+			_, isListed := before.list[name]
+			info, _ := home.Lstat(old(name))
+			switch parent := path.Dir(name); {
+			case isListed || info == nil:
+			case parent != "." && !before.list[parent].Mode.IsDir(): // It is below a link.
 			case info.IsDir():
-				isFolder[old] = true
-				err = errors.Join(err, os.MkdirAll(second, 0o700), os.Chmod(second, info.Mode().Perm()|0o700))
-			case info.Mode().IsRegular() || info.Mode().Type() == fs.ModeSymlink:
-				_ = os.Link(old, second) // A file without a second name is in the way, unless next has the same.
-				if e.Large != nil && unwritten[f.relative(old)].ID == e.Large.ID && isSameFile(info, second) {
-					large = append(large, *e.Large)
+				before.list[name] = entry{Mode: info.Mode()}
+				err = cmp.Or(err, home.MkdirAll(second(name), 0o700))
+			default:
+				_ = home.Remove(second(name)) // A crash may have left it.
+
+				// A file without a second name is in the way, unless the next bundle has the same.
+				if home.Link(old(name), second(name)) == nil {
+					before.add(name, adding[name])
 				}
 			}
 		}
 	})
-	return large, err
+	return err
+}
+
+// add lists a file that is in s.folder. expected is what is known about it.
+func (s source) add(name string, expected entry) {
+	if expected.Large != nil {
+		s.list[name] = expected
+		return
+	}
+	found, err := describeFile(filepath.Join(s.folder, name))
+	if err == nil {
+		found.MayBeData = expected.MayBeData
+		s.list[name] = found
+	}
 }

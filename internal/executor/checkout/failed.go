@@ -83,7 +83,7 @@ func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle) (moved
 	f.LargeFiles.Relink(func() {
 		for _, name := range names {
 			m := Moved{From: filepath.Join(f.Path(), name), To: filepath.Join(place, name)}
-			if f.move(f.relative(m.From), f.relative(m.To)) == nil {
+			if f.move(m.From, m.To) == nil {
 				moved = append(moved, m)
 			}
 		}

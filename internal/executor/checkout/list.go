@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/workdir"
@@ -38,6 +39,8 @@ type entry struct {
 	Size  int64            `json:"size,omitempty"` // of a small file
 	Sum   string           `json:"sum,omitempty"`  // of a small file, or of a link's target
 	Large *largefiles.File `json:"large,omitempty"`
+	// MayBeData is set in an adopted folder, for a file that only counts as pushed. It is never deleted.
+	MayBeData bool `json:"may_be_data,omitempty"`
 }
 
 // list has the entries of a bundle by their names, with forward slashes.
@@ -82,9 +85,20 @@ func (f Folder) WriteEmptyList(attempt int64) error {
 	return os.WriteFile(filepath.Join(f.attemptDir(attempt), listFile), []byte("{}"), 0o600)
 }
 
-// WriteList lists the bundle that was just unpacked for an attempt.
+// WriteList lists the bundle that was just unpacked for an attempt. It does not read the large files.
 func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
-	l, err := describe(f.ownCopy(attempt), large)
+	l := list{}
+	for _, file := range large {
+		l[file.Name] = entry{Mode: file.Mode, Large: &file}
+	}
+	folder := f.ownCopy(attempt)
+	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
+		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
+		if err == nil && path != folder && l[name].Large == nil {
+			l[name], err = describeFile(path)
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -97,22 +111,6 @@ func (f Folder) HasList(attempt int64) bool {
 	return exists(filepath.Join(f.attemptDir(attempt), listFile))
 }
 
-// describe lists a folder in which no script has run. It does not read the large files.
-func describe(folder string, large []largefiles.File) (list, error) {
-	l := list{}
-	for _, file := range large {
-		l[file.Name] = entry{Mode: file.Mode, Large: &file}
-	}
-	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
-		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
-		if err == nil && path != folder && l[name].Large == nil {
-			l[name], err = describeFile(path)
-		}
-		return err
-	})
-	return l, err
-}
-
 func describeFile(path string) (entry, error) {
 	info, err := os.Lstat(path)
 	switch {
@@ -123,9 +121,11 @@ func describeFile(path string) (entry, error) {
 	case info.Mode().Type() == fs.ModeSymlink:
 		target, err := os.Readlink(path)
 		return entry{Mode: info.Mode(), Sum: sumOfText(target)}, err
+	case !info.Mode().IsRegular():
+		return entry{}, fs.ErrInvalid
 	}
 
-	file, err := os.Open(path)
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // Its folder's owner may have put a pipe there.
 	if err != nil {
 		return entry{}, err
 	}
@@ -155,7 +155,7 @@ func (f Folder) sourceOf(b Bundle) (source, error) {
 	if !f.HasList(b.Attempt) {
 		dir = filepath.Join(dir, beforeDir)
 	}
-	s := source{listPath: filepath.Join(dir, listFile), folder: filepath.Join(dir, workdir.FilesDir)}
+	s := source{list: list{}, listPath: filepath.Join(dir, listFile), folder: filepath.Join(dir, workdir.FilesDir)}
 	if _, err := os.Lstat(s.listPath); err != nil {
 		return s, err
 	}

@@ -55,7 +55,7 @@ func (f Folder) remove(ctx context.Context, attempt int64) (setAside []string) {
 	return setAside
 }
 
-// removeKnown deletes each file in the beforeDir of an attempt that the lasting folder has too, and the empty folders.
+// removeKnown deletes each file in the beforeDir of an attempt that is no data, or that the lasting folder has too.
 func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 	before, err := f.sourceOf(Bundle{Attempt: attempt})
 	if err != nil {
@@ -71,8 +71,8 @@ func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 	f.LargeFiles.Relink(func() {
 		for _, name := range slices.Backward(before.list.names()) {
 			e, info := before.list[name], v.lstat(name, isFolder)
-			if e.Mode.IsDir() || (info != nil && v.matches(name, info, e)) {
-				_ = os.Remove(filepath.Join(before.folder, name)) // What stays is set aside.
+			if !e.MayBeData || (info != nil && v.matches(name, info, e)) {
+				_ = os.Remove(filepath.Join(before.folder, name)) // This fails for a folder with files. What stays is set aside.
 			}
 		}
 	})
@@ -83,7 +83,7 @@ func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 func (f Folder) setAside(folder string) (places []string) {
 	parent := filepath.Join(f.Dir, setAsideDir, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8])
 	place := filepath.Join(parent, filepath.Base(folder))
-	if f.move(f.relative(folder), f.relative(place)) != nil {
+	if f.move(folder, place) != nil {
 		_ = os.Remove(parent)
 		return nil
 	}

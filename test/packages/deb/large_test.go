@@ -29,7 +29,7 @@ func writeFile(t *testing.T, h *kit.Host, path, content string) {
 
 // touchLargeFiles pushes scripts that touch the tool, which they share with the previous push.
 func touchLargeFiles(t *testing.T, h *kit.Host) {
-	const inode = "stat -c %i /var/lib/pace-node-bundle/*/bundle/tool"
+	const inode = "stat -c %i /var/lib/pace-node-bundle/work/bundle/tool"
 	h.Run("rm -r /root/site/*", ": >/root/ran")
 	writeFile(t, h, "/root/site/tool", tool)
 	h.WriteScript("undo", "echo undo >>/root/ran")
@@ -61,12 +61,12 @@ func touchLargeFiles(t *testing.T, h *kit.Host) {
 	push("edits", edit, "false").Fails().Contains(`"tool"`)
 	ran("edits root 755", "undo")
 
-	t.Log("the push after a successful one gets the signed bytes")
-	push("edits", edit).Exits(0)
+	t.Log("an edit fails the push, and each later push gets the signed bytes")
+	push("edits", edit).Fails()
 	push("moves", "mv tool /root/moved").Exits(0)
 	push("gives", "chown nobody tool").Exits(0)
 	push("last").Exits(0)
-	ran("edits root 755", "moves root 755", "gives root 755", "last root 755")
+	ran("edits root 755", "undo", "moves root 755", "gives root 755", "last root 755")
 }
 
 // callScript sends files to the root unit, at most 1 GiB of each, and prints the reply.

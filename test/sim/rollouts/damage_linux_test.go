@@ -38,10 +38,12 @@ func (h *host) rot(hashedLongAgo bool) {
 	var inventory map[string]any
 	s.Must(decoder.Decode(&inventory))
 
-	record := inventory["records"].(map[string]any)[name].(map[string]any)
-	record["stamp"].(map[string]any)["changed"] = stat.Ctim.Nano()
-	if hashedLongAgo {
-		record["hashed"] = 1
+	for _, link := range inventory["records"].(map[string]any) { // The lasting folder has a link to the video too.
+		record := link.(map[string]any)
+		record["stamp"].(map[string]any)["changed"] = stat.Ctim.Nano()
+		if hashedLongAgo {
+			record["hashed"] = 1
+		}
 	}
 	s.WriteFile(file.Name(), string(sim.JSON(inventory)))
 }
