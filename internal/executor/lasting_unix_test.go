@@ -1,0 +1,131 @@
+//go:build unix
+
+package executor_test
+
+// Package checkout tests the swap. This file tests when it happens.
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pace-node/internal/executor"
+	"pace-node/internal/format/messages"
+)
+
+func (m *machine) inFolder(name string) string {
+	return filepath.Join(m.home.Dir, "work", "bundle", name)
+}
+
+func (m *machine) folderHas(name, want string) {
+	m.t.Helper()
+	if got, err := os.ReadFile(m.inFolder(name)); string(got) != want {
+		m.t.Fatalf("%s has %q, %v; want %q", name, got, err, want)
+	}
+}
+
+func (m *machine) failsTo(current int64, file []byte) executor.Status {
+	m.t.Helper()
+	check(m.t, m.start(file))
+	return m.ends(online, messages.Failed, current)
+}
+
+// seeing returns a script that traces word, the pushed file "version", and whether it finds ./data.
+func (m *machine) seeing(word string, lines ...string) string {
+	return m.script(word+`-$(cat version)$(test ! -e data || echo +data)`, lines...)
+}
+
+func TestAPushedDatabaseStopsEachAttemptUntilItHasAnotherName(t *testing.T) {
+	m := newMachine(t, "")
+	shop := files{"apply": m.script("shop"), "shop.db": "empty"}
+	m.applies(m.key.Bundle(t, fleet, 1, shop))
+	check(t, os.WriteFile(m.inFolder("shop.db"), []byte("orders"), 0o600))
+	if status := m.failsTo(1, m.key.Bundle(t, fleet, 1, shop)); !strings.Contains(status.Error, m.inFolder("shop.db")) {
+		t.Errorf("the error does not name the file: %q", status.Error)
+	}
+	m.ran("shop")
+
+	const seed = "test -e shop.db || cp empty.db shop.db"
+	m.failsTo(1, m.key.Bundle(t, fleet, 2, files{"apply": m.script("bad", seed, "false"), "empty.db": "empty"}))
+	m.applies(m.key.Bundle(t, fleet, 3, files{"apply": m.script("renamed", seed), "empty.db": "empty"}))
+	m.ran("bad shop renamed")
+	m.folderHas("shop.db", "orders")
+
+	m.failsTo(3, m.key.Bundle(t, fleet, 4, shop))
+	check(t, os.Rename(m.inFolder("shop.db"), filepath.Join(t.TempDir(), "shop.db")))
+	m.applies(m.key.Bundle(t, fleet, 4, shop))
+}
+
+func TestAnEditFailsItsOwnPushAndDoesNotBlockTheFix(t *testing.T) {
+	for _, script := range []string{"apply", "undo"} {
+		m := newMachine(t, "")
+		bad := files{"apply": m.script("apply", "false"), "app.ini": "pushed"}
+		bad[script] = m.script(script, "echo edit >app.ini")
+		if status := m.failsTo(0, m.key.Bundle(t, fleet, 1, bad)); status.SideEffects.Discarded != m.inFolder("app.ini") {
+			t.Errorf("%s: the file is not named: %+v", script, status.SideEffects)
+		}
+		m.applies(m.key.Bundle(t, fleet, 2, files{"apply": m.script("fixed"), "app.ini": "pushed"}))
+		m.folderHas("app.ini", "pushed")
+	}
+}
+
+func TestEachScriptSeesTheFilesOfItsOwnBundle(t *testing.T) {
+	s := newServer(t)
+	then := "from: version, to: /etc/version, then: 'echo then-$(cat " + s.inFolder("version") + ") >>" + s.trace + "'"
+	s.folder = files{"version": "1", "apply": s.seeing("apply", "mkdir -p data"), "facts": s.seeing("facts")}
+	s.places(then)
+	s.ran("then-1 apply-1")
+
+	s.folder = files{"version": "2", "apply": s.seeing("apply"), "ready": s.seeing("ready", "exit 75")}
+	check(t, s.start(s.list(s.key, nil, then)))
+	s.ends(online, messages.Deferred, 1)
+	_, err := s.Facts(t.Context())
+	check(t, err)
+	s.ran("ready-2 facts-1+data")
+
+	s.folder = files{"version": "3", "apply": s.seeing("apply", "false"), "undo": s.seeing("undo")}
+	s.failsTo(1, s.list(s.key, nil, then))
+	s.ran("then-3 apply-3+data then-1 undo-3+data apply-1+data")
+}
+
+func TestEachAttemptHasItsOwnScratchFolder(t *testing.T) {
+	m := newMachine(t, "")
+	noting := func(serial int64, name string, lines ...string) []byte {
+		const notes = `$(ls "$PACE_SCRATCH")`
+		apply := m.script(name+"-"+notes, append([]string{`touch "$PACE_SCRATCH/` + name + `"`}, lines...)...)
+		return m.key.Bundle(t, fleet, serial, files{"apply": apply, "undo": m.script("undo-" + notes)})
+	}
+	m.applies(noting(1, "one"))
+	m.failsTo(1, noting(2, "two", "false"))
+	m.ran("one- two- undo-two one-one")
+
+	m.applies(m.bundle(3, "three"))
+	if notes, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "scratch", "*")); len(notes) > 0 {
+		t.Errorf("%q have stayed", notes)
+	}
+}
+
+func TestABundleWithoutScriptsLeavesOnlyDataInTheFolder(t *testing.T) {
+	s := newServer(t)
+	s.folder["apply"] = s.script("apply", "printf mine >data")
+	s.places("from: one, to: /etc/one")
+	delete(s.folder, "apply")
+	s.places("from: one, to: /etc/one")
+	if left, _ := filepath.Glob(s.inFolder("*")); len(left) != 1 {
+		t.Errorf("the folder has %q", left)
+	}
+	s.folderHas("data", "mine")
+}
+
+func TestLargeFilesTakeTheirSpaceOnce(t *testing.T) {
+	m := newMachine(t, "")
+	m.applies(m.stages(m.videoPush(1, "one", nil), len(video)))
+	last := m.applies(m.stages(m.videoPush(2, "two", nil), 0))
+	own, err := os.Stat(m.pathIn(last, videoPath))
+	check(t, err)
+	lasting, err := os.Stat(m.inFolder(videoPath))
+	if err != nil || !os.SameFile(own, lasting) {
+		t.Errorf("the folder has a copy: %v", err)
+	}
+}
