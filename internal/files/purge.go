@@ -1,7 +1,7 @@
 package files
 
 // This file finds what a purge must keep in Machine.Dir: files that people and scripts have made, and that may exist
-// nowhere else. packaging/linux/deb/postrm does the same without the program.
+// nowhere else.
 
 import (
 	"errors"

@@ -62,6 +62,23 @@ func TestLeaveLeavesNoPassword(t *testing.T) {
 	learner.Try(findPassword).Prints()
 }
 
+// A service may go on writing between the removal and the purge, so only the purge can tell what is data.
+func TestPurgeKeepsWhatWasWrittenAfterTheRemoval(t *testing.T) {
+	const home = "/var/lib/pace-node-bundle"
+	hosts := kit.BootFleet(t, kit.New, 1, 1)
+	voter, learner := hosts[0], hosts[1]
+	voter.Write("/root/site/apply", "#!/bin/sh", "true")
+	voter.Run("echo correct-horse | pacectl secret set db --all --key=/root/ops --yes",
+		"pacectl push /root/site --key=/root/ops --soak=0 --yes")
+
+	learner.Run("dpkg -r pace-node", "echo my data >"+home+"/work/bundle/db")
+	learner.Run("dpkg -P pace-node").Contains(home + "/work")
+	learner.Run("cat "+home+"/work/bundle/db", "test ! -e /usr/libexec/pace-node").Prints("my data")
+	learner.Try(findPassword).Prints()
+
+	voter.Run("dpkg -r pace-node", "dpkg -P pace-node", "test ! -e "+home)
+}
+
 func TestPurgeKeepsTheOriginals(t *testing.T) {
 	const home = "/var/lib/pace-node-bundle"
 	voter, learner := pushPassword(t)
