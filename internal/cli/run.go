@@ -67,7 +67,7 @@ func runCmd(s *session.Session) *cobra.Command {
 
 	flags := cmd.Flags()
 	addKeyFlag(flags, &options.keyFile)
-	flags.StringVar(&options.folder, "folder", "", "run the command in a temporary copy of `DIR`; nothing is pushed")
+	flags.StringVar(&options.folder, "folder", "", "run the command in a copy of `DIR`; nothing is pushed")
 	addFilterFlags(flags, &options.filter)
 	addAllowSecretFlag(flags, &options.filter)
 	flags.IntVar(&options.batch, "batch", 0, "run on `N` machines at a time, and stop after a failure (default: all)")

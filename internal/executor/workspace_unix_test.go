@@ -46,6 +46,59 @@ func TestCommandRunsOnlyInItsSignedFolder(t *testing.T) {
 	})
 }
 
+// orderInFolder returns the order of a command that runs line in a folder.
+func (m *machine) orderInFolder(line string) messages.RunOrder {
+	m.archive = bundletest.Archive(m.t, files{"shop.sql": "sent", "lib/shop.py": "sent"})
+	c := m.command("start", line)
+	c.Folder = &signed.Folder{SHA256: fmt.Sprintf("%x", sha256.Sum256(m.archive)), Size: int64(len(m.archive))}
+	order := m.order(c)
+	order.Secrets.Signed = []string{m.key.Secret(m.t, fleet, "password", 1, "correct horse", "all")}
+	return order
+}
+
+func TestFolderInWhichTheCommandHasWrittenStaysAndIsNamed(t *testing.T) {
+	for line, stays := range map[string]bool{
+		"echo mine >lib/archive.tar": true,
+		"printf mine >shop.sql":      true,
+		"ln -s /srv latest":          true,
+		"mkfifo pipe":                true,
+
+		"cat shop.sql":                                          false,
+		"rm shop.sql; chmod 700 lib/*; mkdir a":                 false,
+		`rm -r "$PWD"`:                                          false,
+		"echo >log; rm log; touch shop.sql":                     false,
+		"cd lib; mkdir __pycache__; echo >__pycache__/shop.pyc": false,
+	} {
+		m := newMachine(t, "")
+		output := string(m.obeys(m.orderInFolder("pwd; "+line), birch, messages.RunSucceeded).Output)
+		folder, rest, _ := strings.Cut(output, "\n")
+		m.wantNoWorkspace() // It has the secret.
+		m.reboot()
+
+		_, err := os.Stat(folder + "/lib/shop.py")
+		left, _ := os.ReadDir(filepath.Join(m.home.Dir, "runs"))
+		isNamed := strings.Contains(rest, filepath.Base(filepath.Dir(folder)))
+		if (err == nil) != stays || (len(left) > 0) != stays || isNamed != stays {
+			t.Errorf("%s: left %v, and printed %q: %v", line, left, output, err)
+		}
+	}
+}
+
+func TestFolderOfACommandWithoutAResultIsNamed(t *testing.T) {
+	m := newMachine(t, "")
+	order := m.orderInFolder("echo mine >archive.tar; exit 1")
+	m.obeys(order, birch, messages.RunFailed)
+	results, _ := filepath.Glob(filepath.Join(m.home.Dir, "*", "*", "result.json"))
+	check(t, os.Remove(results[0])) // as after a power cut
+	m.reboot()
+
+	output := string(m.obeys(order, birch, messages.RunLost).Output)
+	kept, _ := filepath.Glob(filepath.Join(m.home.Dir, "runs", "*", "*", "archive.tar"))
+	if len(kept) != 1 || !strings.Contains(output, filepath.Dir(kept[0])) {
+		t.Errorf("kept %q, and printed %q", kept, output)
+	}
+}
+
 func TestCommandGetsOnlyVerifiedLabelsAndSecrets(t *testing.T) {
 	bothWays(t, func(t *testing.T, m *machine) {
 		const show = `echo "$PACE_NAME $PACE_LABEL_role" $(cat "$PACE_PROVISIONED"/secrets/* 2>/dev/null)`

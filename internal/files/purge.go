@@ -19,6 +19,8 @@ import (
 const (
 	// setAsideDir, in Machine.Dir, has the data that scripts and services have left in the folders of old bundles.
 	setAsideDir = "set-aside"
+	// RunsDir, in Machine.Dir, has the folders of "pacectl run --folder". Those of ended commands may hold data.
+	RunsDir = "runs"
 	// indexFile, in copiesDir, says which copy is the original of which path, once the ledger is gone.
 	indexFile = "index" + keptSuffix
 )
@@ -26,7 +28,7 @@ const (
 // UsersFolders returns the folders in dir that hold anything but copies of secrets. dir is Machine.Dir.
 // A folder that cannot be read counts too.
 func UsersFolders(dir string) (folders []string) {
-	for _, name := range []string{copiesDir, setAsideDir} {
+	for _, name := range []string{copiesDir, setAsideDir, RunsDir} {
 		folder := filepath.Join(dir, name)
 		if info, err := os.Lstat(folder); errors.Is(err, fs.ErrNotExist) || (err == nil && !info.IsDir()) {
 			continue

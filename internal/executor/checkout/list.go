@@ -85,20 +85,9 @@ func (f Folder) WriteEmptyList(attempt int64) error {
 	return os.WriteFile(filepath.Join(f.attemptDir(attempt), listFile), []byte("{}"), 0o600)
 }
 
-// WriteList lists the bundle that was just unpacked for an attempt. It does not read the large files.
+// WriteList lists the bundle that was just unpacked for an attempt.
 func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
-	l := list{}
-	for _, file := range large {
-		l[file.Name] = entry{Mode: file.Mode, Large: &file}
-	}
-	folder := f.ownCopy(attempt)
-	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
-		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
-		if err == nil && path != folder && l[name].Large == nil {
-			l[name], err = describeFile(path)
-		}
-		return err
-	})
+	l, err := describe(f.ownCopy(attempt), large)
 	if err != nil {
 		return err
 	}
@@ -109,6 +98,22 @@ func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
 // Otherwise an earlier version has begun the attempt, and its scripts run in that folder.
 func (f Folder) HasList(attempt int64) bool {
 	return exists(filepath.Join(f.attemptDir(attempt), listFile))
+}
+
+// describe lists a folder in which no script has run. It does not read the large files.
+func describe(folder string, large []largefiles.File) (list, error) {
+	l := list{}
+	for _, file := range large {
+		l[file.Name] = entry{Mode: file.Mode, Large: &file}
+	}
+	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
+		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
+		if err == nil && path != folder && l[name].Large == nil {
+			l[name], err = describeFile(path)
+		}
+		return err
+	})
+	return l, err
 }
 
 func describeFile(path string) (entry, error) {

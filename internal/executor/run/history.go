@@ -94,7 +94,7 @@ func (s *Service) savedResult(number int64, id string) messages.RunResult {
 		return messages.RunResult{State: messages.RunLost, Reason: "cannot read its result: " + err.Error()}
 	}
 	if saved.ID != id { // The file is missing, or belongs to an earlier command.
-		return messages.RunResult{State: messages.RunLost, Reason: interrupted}
+		return messages.RunResult{State: messages.RunLost, Reason: interrupted, Output: []byte(s.folderNotice(id))}
 	}
 
 	// The shutdown is over once the machine has booted again.
