@@ -22,9 +22,8 @@ type Options struct {
 
 	ForTests
 
-	// ownCgroup means that no other program shares this process's cgroup. Any other process in the cgroup was
-	// therefore started by a script, and can be reported as that script's daemon.
-	ownCgroup bool
+	// runProcess starts scripts and commands. Nil means process.Run.
+	runProcess func(context.Context, process.Command) (process.Result, error)
 }
 
 // ForTests has the Options by which a test replaces parts of the machine. The program sets none of them.

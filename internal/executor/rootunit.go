@@ -64,19 +64,34 @@ func runRootUnit(log *slog.Logger) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	// Once this process has exited, systemd kills the rest of the unit without SIGTERM. So first end the daemons that
-	// scripts have left behind. EndDaemons ends all other processes of this cgroup, so only the real root unit may
-	// call it. On Linux, CanReboot tests exactly that: it is false in a test, or after a start by hand.
-	if (power.System{}).CanReboot() {
-		defer process.EndDaemons()
-	}
-
 	options := Options{
 		ApplyTimeout:   timeout("PACE_APPLY_TIMEOUT"),
 		ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"),
 		Power:          power.System{},
 		Log:            log,
-		ownCgroup:      true,
+	}
+
+	// All other processes of the cgroup count as the scripts' own, so only the real root unit may move or end them.
+	// On Linux, CanReboot tests exactly that: it is false in a test, or after a start by hand.
+	if (power.System{}).CanReboot() {
+		options.runProcess = runAndReleaseDaemons
+		defer process.EndDaemons()
 	}
 	return serve(ctx, unix, trust.RootHome, options, idleTimeout)
+}
+
+// runAndReleaseDaemons is process.Run in the root unit. The program's daemons outlive the unit.
+func runAndReleaseDaemons(ctx context.Context, command process.Command) (process.Result, error) {
+	command.EndAttached = true
+	result, err := process.Run(ctx, command)
+	if err != nil {
+		return result, err
+	}
+
+	// During a shutdown, systemd starts no unit, and the daemons must end anyway.
+	err = process.ReleaseDaemons(func() bool { return (power.System{}).Shutdown() == power.ShutdownNow })
+	if err != nil && result.End == process.Exited && result.Exit == nil {
+		return result, fmt.Errorf("its daemons will be killed, because %w; start them as services", err)
+	}
+	return result, nil
 }

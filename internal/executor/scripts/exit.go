@@ -31,16 +31,12 @@ func ErrLeftRunning(killed []string) error {
 		listProcesses(killed))
 }
 
-// LeftoverNotice returns lines for a program's output that name the processes which it left behind. It may be "".
-func LeftoverNotice(result process.Result) (notice string) {
-	if len(result.Killed) > 0 {
-		notice += fmt.Sprintf("[killed what still ran in the background: %s]\n", listProcesses(result.Killed))
+// LeftoverNotice returns a line for a program's output that names its killed background processes. It may be "".
+func LeftoverNotice(result process.Result) string {
+	if len(result.Killed) == 0 {
+		return ""
 	}
-	if len(result.Daemons) > 0 {
-		notice += fmt.Sprintf("[still running, and will be killed: %s; to keep a daemon, start it as a service]\n",
-			listProcesses(result.Daemons))
-	}
-	return notice
+	return fmt.Sprintf("[killed what still ran in the background: %s]\n", listProcesses(result.Killed))
 }
 
 // listProcesses joins names into one line.

@@ -27,6 +27,9 @@ func (System) BootID() string { return bootID() }
 // CanReboot reports whether this process is the installed service.
 func (System) CanReboot() bool { return isService() }
 
+// ShutdownNow is the result of Shutdown once the shutdown has begun.
+const ShutdownNow = "now"
+
 // Shutdown identifies the shutdown that is running or scheduled. It is "" if there is none, or the system cannot tell.
 func (System) Shutdown() string { return pendingShutdown() }
 

@@ -42,7 +42,7 @@ func pendingShutdown() string {
 	return shutdownStage("/run/systemd/shutdown/scheduled")
 }
 
-// shutdownStage returns "now" for a shutdown that has begun, or else the content of logind's schedule file.
+// shutdownStage returns ShutdownNow for a shutdown that has begun, or else the content of logind's schedule.
 //
 // A shutdown is first scheduled, then prepared, then carried out, and logind deletes the file after the first stage.
 // Look at the stages in that order. Otherwise a shutdown that moves on between two looks seems to be cancelled.
@@ -53,11 +53,11 @@ func shutdownStage(scheduleFile string) string {
 	preparing := outputOf("busctl", "get-property", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.login1.Manager", "PreparingForShutdown")
 	if preparing == "b true" { // busctl prints the type first, and "b" is boolean.
-		return "now"
+		return ShutdownNow
 	}
 
 	if outputOf("systemctl", "is-system-running") == "stopping" {
-		return "now"
+		return ShutdownNow
 	}
 	return scheduled
 }

@@ -25,5 +25,17 @@ func startGroup(cmd *exec.Cmd, lock *os.File) (processGroup, error) {
 	return processGroup(cmd.Process.Pid), nil
 }
 
+// discardOutput starts a reader for a pipe, which outlives this process and ends with the pipe's last writer.
+// Without a reader, SIGPIPE would kill a daemon that has kept a script's output open, whenever it next prints.
+func discardOutput(readEnd *os.File) {
+	// A shell gives a background process no standard input, so the pipe is descriptor 3.
+	cmd := exec.Command("/bin/sh", "-c", "cat <&3 &")
+	cmd.Dir = "/"
+	cmd.ExtraFiles = []*os.File{readEnd}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	_ = syscall.SetNonblock(int(readEnd.Fd()), false) // cat fails on a pipe that does not block.
+	_ = cmd.Run()                                     // A machine that cannot start cat fails its next script too.
+}
+
 // kill kills the whole group. A negative process id stands for a group.
 func (g processGroup) kill() { _ = syscall.Kill(-int(g), syscall.SIGKILL) }

@@ -108,3 +108,6 @@ func awaitExit(cmd *exec.Cmd) {
 		_, _ = windows.WaitForSingleObject(windows.Handle(handle), windows.INFINITE)
 	})
 }
+
+// discardOutput does nothing, because a closed pipe kills no program on Windows.
+func discardOutput(*os.File) {}

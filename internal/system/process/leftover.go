@@ -2,7 +2,6 @@ package process
 
 import (
 	"context"
-	"os"
 	"slices"
 	"time"
 )
@@ -44,26 +43,6 @@ func (c *child) awaitLeftovers(ctx context.Context, exited time.Time, ignored ..
 			return names(left)
 		}
 		time.Sleep(leftoverPoll)
-	}
-}
-
-// daemons returns the other processes in this process's cgroup whose parent is outside of the cgroup.
-// That is how a daemon looks: its first parent has exited, and a process such as init has adopted it.
-// A daemon usually leaves the program's session, so awaitLeftovers does not see it. But it stays in the cgroup.
-func daemons() []liveProcess {
-	others := othersInCgroup()
-	inCgroup := map[int]bool{os.Getpid(): true}
-	for _, p := range others {
-		inCgroup[p.pid] = true
-	}
-	return slices.DeleteFunc(others, func(p liveProcess) bool { return inCgroup[p.parent] })
-}
-
-// watchDaemons returns a function that names the daemons which have appeared in this process's cgroup since this call.
-func watchDaemons() (appeared func() []string) {
-	before := daemons()
-	return func() []string {
-		return names(slices.DeleteFunc(daemons(), func(p liveProcess) bool { return slices.Contains(before, p) }))
 	}
 }
 

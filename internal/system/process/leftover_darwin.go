@@ -1,6 +1,10 @@
 package process
 
-import "golang.org/x/sys/unix"
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
 
 // zombie is SZOMB of sys/proc.h.
 const zombie = 5
@@ -20,5 +24,5 @@ func (g processGroup) members() (all []liveProcess) {
 	return all
 }
 
-// othersInCgroup returns nothing, because macOS has no cgroups. A daemon keeps running there.
-func othersInCgroup() []liveProcess { return nil }
+// attached returns nothing, because only Linux needs it.
+func (processGroup) attached([]*os.File) []processGroup { return nil }

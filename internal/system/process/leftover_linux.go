@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,41 +18,62 @@ import (
 // Linux cannot list a session, so members calls getsid for each process of the machine. It does that whenever a program
 // has exited, so it must be cheap. Reading a file in /proc for each process would cost ten times as much.
 func (g processGroup) members() []liveProcess {
+	return describe(slices.DeleteFunc(allPIDs(), func(pid int) bool { return sessionOf(pid) != g }))
+}
+
+// attached returns the other sessions that are a part of a program, and no daemons. "su -c" starts such a session.
+// It has a process that descends from the program, and still prints to one of the program's pipes.
+func (g processGroup) attached(pipes []*os.File) (sessions []processGroup) {
+	for _, pid := range allPIDs() {
+		if printsTo(pid, pipes) && g.hasDescendant(pid) {
+			sessions = append(sessions, sessionOf(pid))
+		}
+	}
+	slices.Sort(sessions)
+	return slices.DeleteFunc(slices.Compact(sessions), func(s processGroup) bool { return s == g || s <= 0 })
+}
+
+// printsTo reports whether the standard output or error of a process is one of pipes.
+// It compares the names of links, because a look at another process's file may wait for a dead mount.
+func printsTo(pid int, pipes []*os.File) bool {
+	stdout, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/1", pid)) // The process may have ended.
+	stderr, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", pid))
+	return slices.ContainsFunc(pipes, func(pipe *os.File) bool {
+		info, err := pipe.Stat()
+		if err != nil {
+			return false
+		}
+		name := fmt.Sprintf("pipe:[%d]", info.Sys().(*syscall.Stat_t).Ino)
+		return name == stdout || name == stderr
+	})
+}
+
+// hasDescendant reports whether a process, or one of its ancestors, is in the session.
+func (g processGroup) hasDescendant(pid int) bool {
+	return slices.ContainsFunc(lineage(pid), func(ancestor int) bool { return sessionOf(ancestor) == g })
+}
+
+// lineage returns a running process, its parent, and so on.
+func lineage(pid int) (pids []int) {
+	for found := describe([]int{pid}); len(found) > 0; found = describe([]int{found[0].parent}) {
+		pids = append(pids, found[0].pid)
+	}
+	return pids
+}
+
+func sessionOf(pid int) processGroup {
+	session, _ := unix.Getsid(pid) // The process may have ended.
+	return processGroup(session)
+}
+
+func allPIDs() []int {
 	proc, err := os.Open("/proc")
 	if err != nil {
 		return nil
 	}
 	defer proc.Close()
 	entries, _ := proc.Readdirnames(0)
-
-	return describe(slices.DeleteFunc(parsePIDs(entries), func(pid int) bool {
-		session, _ := unix.Getsid(pid) // The process may have ended.
-		return session != int(g)
-	}))
-}
-
-// othersInCgroup returns the other processes of this process's cgroup. They include the daemons that a program has
-// started, even those that have left the program's session.
-func othersInCgroup() []liveProcess {
-	list, _ := os.ReadFile(ownCgroup() + "/cgroup.procs") // After an error, no daemons are reported.
-	inCgroup := parsePIDs(strings.Fields(string(list)))
-	return describe(slices.DeleteFunc(inCgroup, func(pid int) bool { return pid == os.Getpid() }))
-}
-
-// ownCgroup returns the folder of the cgroup in which systemd keeps this process. The format is in cgroups(7).
-func ownCgroup() string {
-	data, _ := os.ReadFile("/proc/self/cgroup")
-	paths := map[string]string{} // by the hierarchy's controllers
-	for line := range strings.Lines(string(data)) {
-		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); len(fields) == 3 {
-			paths[fields[1]] = fields[2]
-		}
-	}
-
-	if path, isVersion1 := paths["name=systemd"]; isVersion1 {
-		return "/sys/fs/cgroup/systemd" + path
-	}
-	return "/sys/fs/cgroup" + paths[""] // The line of cgroup version 2 names no controllers.
+	return parsePIDs(entries)
 }
 
 // parsePIDs returns the words that are numbers.

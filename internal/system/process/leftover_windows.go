@@ -2,6 +2,7 @@ package process
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 	"unsafe"
@@ -52,5 +53,5 @@ func programName(pid uint32) (name string, runs bool) {
 	return filepath.Base(windows.UTF16ToString(path[:size])), true
 }
 
-// othersInCgroup returns nothing, because Windows has no cgroups.
-func othersInCgroup() []liveProcess { return nil }
+// attached returns nothing, because only Linux needs it.
+func (processGroup) attached([]*os.File) []processGroup { return nil }

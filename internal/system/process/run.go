@@ -12,11 +12,8 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"slices"
 	"syscall"
 	"time"
-
-	"pace-node/internal/util/async"
 )
 
 // Command is a program to run.
@@ -33,9 +30,9 @@ type Command struct {
 
 	// ReportLeftovers waits a few seconds for the program's background processes, and fills Result.Killed.
 	ReportLeftovers bool
-	// ReportDaemons fills Result.Daemons. Set it only if this process has a cgroup of its own.
-	// Daemons are found by searching that cgroup, so in a shared one, unrelated processes would be reported.
-	ReportDaemons bool
+	// EndAttached also ends, at a timeout or a stop, the sessions that are still attached to the program.
+	// See processGroup.attached.
+	EndAttached bool
 
 	// Log gets all of stderr while the program runs. It may be nil. Its Write must never return an error.
 	Log io.Writer
@@ -71,9 +68,6 @@ type Result struct {
 	OutputOpen bool
 	// Killed names the background processes that were killed after the program had exited.
 	Killed []string
-	// Daemons names the new processes that have left the program's group. They keep running until this process's
-	// cgroup is stopped.
-	Daemons []string
 }
 
 // Run runs a program, and then ends what is left of its group. An error means that the program did not start.
@@ -89,27 +83,18 @@ func Run(ctx context.Context, command Command) (Result, error) {
 	}
 	cmd.Dir = command.Dir
 	cmd.Env = environment(command.Env)
-	cmd.WaitDelay = time.Second // A process that left the group may keep the pipes open.
+	cmd.WaitDelay = closeDelay // A process that left the group may keep the input open.
 	cmd.Stdin = bytes.NewReader(command.Input)
 
 	// output passes on what the program prints. It also counts the bytes, and the pipes that are still open.
-	output := &pipes{closed: make(async.Signal, 1)}
-	cmd.Stderr = output.to(io.MultiWriter(stderr, command.log()))
-	switch {
-	case command.MergeOutput:
-		cmd.Stdout = cmd.Stderr
-	case command.StdoutLog != nil:
-		cmd.Stdout = output.to(command.StdoutLog)
-	case command.MaxStdout > 0:
-		cmd.Stdout = output.to(stdout)
-	}
-
-	newDaemons := func() []string { return nil }
-	if command.ReportDaemons {
-		newDaemons = watchDaemons()
+	output := newPipes()
+	defer output.close()
+	if err := output.connect(cmd, command, stdout, stderr); err != nil {
+		return Result{}, err
 	}
 
 	program, err := start(cmd, nil) // Without a lock file, because the program need not outlive this process.
+	output.closeWriteEnds()
 	if err != nil {
 		return Result{}, err
 	}
@@ -127,10 +112,6 @@ func Run(ctx context.Context, command Command) (Result, error) {
 			// Leftovers are the processes that still run in the program's group. They are killed after a short wait.
 			result.Killed = program.awaitLeftovers(ctx, exited)
 		}
-		// A process that was killed as a leftover is not reported as a daemon too.
-		result.Daemons = slices.DeleteFunc(newDaemons(), func(name string) bool {
-			return slices.Contains(result.Killed, name)
-		})
 	case <-time.After(command.Timeout):
 		result.End = TimedOut
 	case <-ctx.Done():
@@ -139,14 +120,20 @@ func Run(ctx context.Context, command Command) (Result, error) {
 
 	// End the processes that still run, in two steps. terminate asks them to end, and gives them a few seconds to
 	// clean up. finish then kills those that are left, and collects the program's exit status.
-	alreadyTerminated := result.End == Exited && command.ReportLeftovers // by awaitLeftovers
-	if !alreadyTerminated {
+	switch {
+	case result.End == Exited && command.ReportLeftovers: // awaitLeftovers has ended them.
+	case result.End != Exited && command.EndAttached:
+		terminateGroups(append(program.group.attached(output.readEnds()), program.group))
+	default:
 		program.group.terminate()
 	}
 	exit := program.finish()
 	output.stop()
+	if command.ReportLeftovers {
+		output.discardRest()
+	}
 
-	// ErrWaitDelay means that the program has succeeded, but another process has kept a pipe open.
+	// ErrWaitDelay means that the program has succeeded, but another process has kept its input open.
 	onlyPipeStayedOpen := errors.Is(exit, exec.ErrWaitDelay)
 	if stdout.full { // A full stdout cancels ctx, so this may replace Canceled.
 		result.End = OutputTooLarge

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -20,6 +21,7 @@ const (
 	outputFile = "output" // stdout and stderr
 	statusFile = "status" // the exit status
 	spentFile  = "spent"  // the milliseconds for which earlier processes have waited for the program
+	pipeFile   = "pipe"   // on Unix, the named pipe to which the program prints
 	copierFile = "copier" // on Unix, the pid of the copier: a cat that copies the program's output to outputFile
 )
 
@@ -167,6 +169,7 @@ func (s Slot) awaitChild(ctx context.Context, program *child, output *follower, 
 			if reportLeftovers {
 				copier, _ := s.readNumber(copierFile) // The copier belongs to the Slot, so it is no leftover.
 				killed = program.awaitLeftovers(ctx, exited, copier)
+				s.discardRest()
 			}
 			return Result{Exit: program.finish(), Killed: killed}
 		case end == Canceled:
@@ -176,6 +179,17 @@ func (s Slot) awaitChild(ctx context.Context, program *child, output *follower, 
 			_ = program.finish() // Ignore the status, because the program's cleanup may have exited with 0.
 			return Result{End: end}
 		}
+	}
+}
+
+// discardRest keeps the program's pipe readable for as long as a daemon has it open. The copier ends with the program.
+func (s Slot) discardRest() {
+	if !isLocked(s.path(outputFile)) {
+		return
+	}
+	if pipe, err := os.OpenFile(s.path(pipeFile), os.O_RDONLY|syscall.O_NONBLOCK, 0); err == nil {
+		defer pipe.Close()
+		discardOutput(pipe)
 	}
 }
 

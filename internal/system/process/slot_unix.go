@@ -22,7 +22,7 @@ func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
 	//
 	// A closed pipe would kill the program. So if the file or the disk is full, a second cat reads and drops the rest.
 	// The copier ignores SIGTERM, so that the pipe stays open while the program cleans up after that signal.
-	pipe := s.path("pipe")
+	pipe := s.path(pipeFile)
 	if err := errors.Join(os.RemoveAll(pipe), syscall.Mkfifo(pipe, 0o600)); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package process
 
 import (
 	"os"
+	"sync"
 	"time"
 )
 
@@ -22,6 +23,15 @@ const CtrlCFlag = "--press-ctrl-c"
 // terminate ends all processes of the group.
 // A caller that has started the group must still call child.finish, which collects the program's exit status.
 func (g processGroup) terminate() { terminateAll(g.members, g.askToEnd) }
+
+// terminateGroups is terminate for several groups, which share one grace period.
+func terminateGroups(groups []processGroup) {
+	var each sync.WaitGroup
+	for _, g := range groups {
+		each.Go(g.terminate)
+	}
+	each.Wait()
+}
 
 // terminateAll ends the processes that list returns.
 // It asks them only once, because a second request would interrupt their cleanup.

@@ -21,14 +21,5 @@ func sendTerm(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGCONT)
 }
 
-// EndDaemons ends all other processes of this process's cgroup. Call it only if this process has a cgroup of its own.
-func EndDaemons() {
-	terminateAll(othersInCgroup, func(all []liveProcess) {
-		for _, p := range all {
-			sendTerm(p.pid)
-		}
-	})
-}
-
 // PressCtrlC does nothing, because only Windows needs it.
 func PressCtrlC([]string) {}

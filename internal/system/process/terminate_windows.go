@@ -71,6 +71,3 @@ func PressCtrlC(pids []string) {
 		_, _, _ = freeConsole.Call()
 	}
 }
-
-// EndDaemons does nothing on Windows. On Linux, it ends the other processes of this process's cgroup.
-func EndDaemons() {}
