@@ -22,6 +22,8 @@ type Options struct {
 
 	ForTests
 
+	// unfit is why this process must not change or inspect the machine, or nil.
+	unfit error
 	// runProcess starts scripts and commands. Nil means process.Run.
 	runProcess func(context.Context, process.Command) (process.Result, error)
 }

@@ -69,6 +69,7 @@ func runRootUnit(log *slog.Logger) error {
 		ConfirmTimeout: timeout("PACE_CONFIRM_TIMEOUT"),
 		Power:          power.System{},
 		Log:            log,
+		unfit:          checkMounts(),
 	}
 
 	// All other processes of the cgroup count as the scripts' own, so only the real root unit may move or end them.

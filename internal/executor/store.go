@@ -70,10 +70,15 @@ func (st *stateStore) load() (state, error) {
 	}
 
 	// Starting empty would accept old bundles again, so only the administrator may delete the file.
+	return state{}, st.refuse(durable.CannotRead(st.path, err, "to forget earlier bundles, delete it"))
+}
+
+// refuse makes readers get err until a state is published. It returns err.
+func (st *stateStore) refuse(err error) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.loadErr = durable.CannotRead(st.path, err, "to forget earlier bundles, delete it")
-	return state{}, st.loadErr
+	st.loadErr = err
+	return err
 }
 
 // isLoaded reports whether a state is published. Once true, it stays true.

@@ -33,6 +33,14 @@ func outliveTheUnit(h *kit.Host, names ...string) {
 	h.Run(find...).Prints(before)
 }
 
+// sandbox gives the root unit a drop-in with these settings.
+func sandbox(h *kit.Host, settings ...string) {
+	h.Override("pace-node-bundle", settings...)
+	h.Run("systemctl stop " + rootUnit)
+}
+
+const dropIn = "/etc/systemd/system/pace-node-bundle.service.d/test.conf"
+
 func TestDaemonsAndMounts(t *testing.T) {
 	h := kit.BootFleet(t, kit.New, 1, 0)[0]
 
@@ -44,4 +52,15 @@ func TestDaemonsAndMounts(t *testing.T) {
 	h.WriteScript("apply", daemon("of-apply"))
 	h.Run(kit.PushSite, run+"-- sh /root/command")
 	outliveTheUnit(h, "of-apply", "of-then", "of-run")
+
+	t.Log("with a /var/tmp of its own, the root unit refuses")
+	sandbox(h, "PrivateTmp=yes")
+	h.Write("/root/site/shop.tar", "second")
+	h.Try(kit.PushSite).Fails().Contains(dropIn)
+	h.Try(run + "-- touch /var/tmp/ran").Fails().Contains(dropIn)
+	h.Run("cat /var/tmp/shop.tar").Prints("first")
+
+	t.Log("the advice works")
+	h.Run("rm "+dropIn, "systemctl daemon-reload && systemctl restart "+rootUnit)
+	h.Run("pacectl apply host1", "cat /var/tmp/shop.tar").Contains("second")
 }
