@@ -17,6 +17,7 @@ import (
 func afterPlacing(a messages.SideEffects, outcome files.Outcome) messages.SideEffects {
 	a.Left = cmp.Or(appendPaths("", outcome.Paths(ledger.Leave)), a.Left)
 	a.Restored = appendPaths(a.Restored, outcome.Paths(ledger.Restore))
+	a.Unsettled = cmp.Or(appendPaths("", outcome.NewLeftovers), a.Unsettled)
 	a.Replaced = appendPaths(a.Replaced, outcome.Paths(ledger.Replace))
 	a.Discarded = appendPaths(a.Discarded, outcome.Discarded)
 	a.SetAside = appendPaths(a.SetAside, outcome.SetAside)

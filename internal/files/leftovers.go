@@ -35,6 +35,9 @@ func (w *work) reportLeftovers() {
 	w.outcome.Leftovers = w.findLeftovers()
 	for _, path := range w.outcome.Leftovers {
 		fmt.Fprintf(w.out, "%s stays without an entry, which is drift; %s\n", path, leftoverAdvice)
+		if w.hasLeft[path] {
+			w.outcome.NewLeftovers = append(w.outcome.NewLeftovers, path)
+		}
 	}
 }
 

@@ -61,6 +61,7 @@ func (s *Service) sideEffectsOf(v *fleet.View, p *planner.Plan, question planner
 		add(reported.SetAside != "", key{api.FilesSetAside, reported.SetAside})
 		add(reported.Stale != "", key{api.FilesStale, reported.Stale})
 		add(reported.StaleAfterRevert != "", key{api.FilesStaleAfterRevert, reported.StaleAfterRevert})
+		add(reported.Unsettled != "", key{api.FilesUnsettled, reported.Unsettled})
 		add(reported.FailedDisks != "", key{api.DisksFailed, reported.FailedDisks})
 		add(reported.UnhealthyBeforeAttempt, key{kind: api.UnhealthyBeforeAttempt})
 		add(reported.LockoutUntested, key{kind: api.LockoutUntested})

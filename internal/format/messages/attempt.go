@@ -64,6 +64,8 @@ type SideEffects struct {
 	StaleAfterRevert string `json:"stale_after_revert,omitempty"`
 	// Discarded has the paths that were taken back, although something else had changed them while they were listed.
 	Discarded string `json:"discarded,omitempty"`
+	// Unsettled has the paths that this attempt has left as drift, which only a person can end.
+	Unsettled string `json:"unsettled,omitempty"`
 	// SetAside has the new places of files that were replaced or removed, and of the data in an old bundle's folder.
 	// Only a person may delete them.
 	SetAside string `json:"set_aside,omitempty"`
@@ -80,7 +82,7 @@ type SideEffects struct {
 func (a SideEffects) Cleaned() SideEffects {
 	texts := []*string{
 		&a.Left, &a.Restored, &a.Reverted, &a.Replaced, &a.Stale, &a.StaleAfterRevert, &a.Discarded, &a.SetAside,
-		&a.FailedDisks,
+		&a.FailedDisks, &a.Unsettled,
 	}
 	for _, text := range texts {
 		*text = clip.Line(signed.OneLine(*text), MaxSideEffects)
