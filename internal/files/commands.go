@@ -51,6 +51,13 @@ func (p *Placer) Ran(command ledger.DueCommand) (paths []string) {
 	return paths
 }
 
+// Skip is Ran for a command that the machine may no longer run. Of its paths, unlisted has those that are drift now.
+func (p *Placer) Skip(command ledger.DueCommand) (paths, unlisted []string) {
+	unlisted = p.ledger.NoteSkipped(p.commands.due[command.Key()])
+	p.commands.isSaved = false // ranFile has no room for those paths.
+	return p.Ran(command), unlisted
+}
+
 // appendRan adds a line to ranFile, and waits for the disk.
 func (p *Placer) appendRan(key string) error {
 	p.Tree.Failpoint("save ledger")

@@ -11,8 +11,15 @@ import (
 // leftoverAdvice says how a leftover stops being drift.
 const leftoverAdvice = `to delete it, list it with "absent: true"; to keep it, push it once with "keep: true"`
 
+// skippedNote describes a path of ledger.Ledger.Skipped, and says how it stops being drift.
+const skippedNote = `it was taken back without its command, so its service may still run; ` +
+	`list it once, as with "absent: true" and a "then" that stops the service`
+
 // Leftovers returns the paths of the files that have stayed without an entry. They are sorted, and may be gone by now.
 func (p *Placer) Leftovers() []string { return slices.Sorted(maps.Keys(p.ledger.Leftovers)) }
+
+// Skipped returns the paths that were taken back without their command, and that no entry has listed since.
+func (p *Placer) Skipped() []string { return p.ledger.SkippedPaths() }
 
 // findLeftovers is Leftovers, but forgets those that somebody has deleted. Call it after decidePlace.
 // It leaves out a file that is listed by another path, as /lib/shop.service is by /usr/lib/shop.service.
@@ -38,6 +45,10 @@ func (w *work) reportLeftovers() {
 		if w.hasLeft[path] {
 			w.outcome.NewLeftovers = append(w.outcome.NewLeftovers, path)
 		}
+	}
+	for _, path := range w.ledger.SkippedPaths() {
+		w.outcome.Leftovers = append(w.outcome.Leftovers, path)
+		fmt.Fprintf(w.out, "%s is drift: %s\n", path, skippedNote)
 	}
 }
 

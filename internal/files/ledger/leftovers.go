@@ -2,8 +2,13 @@ package ledger
 
 // A leftover is a file that stays after its entry has gone, although that entry had no "keep". It may still give
 // somebody access. So it is drift until it is deleted, or until an entry for it has had "keep" or "absent".
+//
+// A path is drift too if its file has gone, but the machine may no longer run its command. Its service may still run.
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // whyStranded explains a leftover of Pass.HasRejoined.
 const whyStranded = "the machine has joined again with other labels or another id"
@@ -66,4 +71,22 @@ func (l *Ledger) reclaim(path string, r Record) Record {
 	}
 	delete(l.Stranded, path)
 	return r
+}
+
+// NoteSkipped records that the machine may not run a command that is due for these paths.
+// It returns the paths that have left the list. For the others, their entries say what must run.
+func (l *Ledger) NoteSkipped(paths []string) (unlisted []string) {
+	for _, path := range paths {
+		if !l.Records[path].isPlaced() {
+			l.Skipped[path] = true
+			unlisted = append(unlisted, path)
+		}
+	}
+	return slices.Sorted(slices.Values(unlisted))
+}
+
+// SkippedPaths returns the paths of Skipped that no entry lists. They are sorted.
+func (l *Ledger) SkippedPaths() []string {
+	isListed := func(path string) bool { return l.Records[path].isPlaced() }
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Skipped)), isListed)
 }
