@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pace-node/internal/executor/scripts"
+	"pace-node/internal/files/ledger"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
 )
@@ -17,12 +18,27 @@ import (
 // If a reboot cuts apply short, ready also runs before apply starts over. If it says "not now" then, the machine may
 // have half of a bundle, and Status.Interrupted records that.
 
-// runReady runs the ready script of b, if b has one.
+// guard returns the bundle whose ready script, if any, decides about the attempt.
+//
+// A push without ready is a decision to do without it. But a rollback may only be older than that script, and the
+// work that the script protects still runs. So the machine then asks the bundle that it has.
+func (s *state) guard() *unpacked {
+	isUnguardedRollback := s.Trying.direction() == ledger.Rollback && !s.Trying.has(signed.ReadyScript)
+	if isUnguardedRollback && s.LastGood != nil && s.LastGood.Fleet == s.Trying.Fleet {
+		return s.LastGood
+	}
+	return s.Trying
+}
+
+// runReady runs the ready script of the attempt's guard, if that has one.
 // If the script says "not now", reason is the last line that it printed. Otherwise reason is "".
-func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
-	output, err = a.runner.runScript(b, signed.ReadyScript)
+func (a *applier) runReady(s *state) (reason, output string, err error) {
+	output, err = a.runner.runScript(s.guard(), signed.ReadyScript)
 	if script, _ := errors.AsType[scriptError](err); script.status == scripts.ExitNotNow {
 		return cmp.Or(script.lastLine, "its ready script says not now"), output, nil
+	}
+	if s.guard() != s.Trying { // A bad push must not fail its own rollback.
+		return "", output, a.ctx.Err()
 	}
 	return "", output, err
 }
@@ -31,7 +47,7 @@ func (a *applier) runReady(b *unpacked) (reason, output string, err error) {
 // The reason for a deferral goes into Status.Error. If ready itself fails, the caller ignores next, and fails the
 // attempt.
 func (a *applier) askReady(s *state) (next messages.Phase, err error) {
-	s.Status.Error, s.Status.Output, err = a.runReady(s.Trying)
+	s.Status.Error, s.Status.Output, err = a.runReady(s)
 	if err != nil || s.Status.Error != "" {
 		if !s.Status.BeforeApply { // apply has already run in part, until a reboot cut it short.
 			s.Status.Interrupted = true
@@ -77,6 +93,6 @@ func (a *applier) deferral() (string, error) {
 			return blocker, nil
 		}
 	}
-	reason, _, _ := a.runReady(s.Trying) // If ready fails, the next attempt runs it again and records the failure.
+	reason, _, _ := a.runReady(&s) // If ready fails, the next attempt runs it again and records the failure.
 	return reason, a.ctx.Err()
 }

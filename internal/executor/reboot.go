@@ -60,7 +60,7 @@ func (a *applier) rebootForward(s *state) (messages.Phase, error) {
 	// s.Now comes from the operator's --now, which skips the ready script.
 	aboutToOrderReboot := a.Power.CanReboot() && !s.RebootOrdered && !a.scriptShutsDown(s)
 	if aboutToOrderReboot && !s.Now {
-		reason, output, err := a.runReady(s.Trying)
+		reason, output, err := a.runReady(s)
 		if err != nil {
 			s.Status.addSection(signed.ReadyScript, output)
 			return noPhase, err
