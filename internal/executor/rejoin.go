@@ -11,14 +11,31 @@ import (
 
 // labeling is the labels with which a machine has applied a bundle.
 type labeling struct {
-	Assigned map[string]string `json:"assigned,omitempty"`
-	Resets   int               `json:"resets,omitempty"` // see trust.LabelRecord
+	Assigned map[string]string `json:"assigned,omitzero"` // never nil; see state.completeLabels
+	Resets   int               `json:"resets,omitempty"`  // see trust.LabelRecord
 }
 
 // labelingOf completes the labels that package trust has verified.
 func (a *applier) labelingOf(assigned map[string]string) (labeling, error) {
 	record, err := a.home.ReadLabels()
-	return labeling{Assigned: assigned, Resets: record.Resets}, err
+	return labeling{Assigned: orEmpty(assigned), Resets: record.Resets}, err
+}
+
+// completeLabels gives labels to the bundles that were saved without them. Their scripts have last seen those of the
+// latest attempt.
+func (s *state) completeLabels() {
+	for _, b := range s.bundlesInUse() {
+		if b.Labeling.Assigned == nil {
+			b.Labeling.Assigned = orEmpty(s.Status.Labels.Assigned)
+		}
+	}
+}
+
+func orEmpty(labels map[string]string) map[string]string {
+	if labels == nil {
+		return map[string]string{}
+	}
+	return labels
 }
 
 // hasRejoined reports whether the machine has come back to its fleet with another id or other labels than it had for

@@ -66,6 +66,7 @@ func (st *stateStore) load() (state, error) {
 		err = errors.New("the running bundle is missing")
 	}
 	if err == nil {
+		s.completeLabels()
 		return s, nil
 	}
 
