@@ -97,7 +97,7 @@ func TestAccessThatStaysIsNamedAndNeverInherited(t *testing.T) {
 	}
 }
 
-func TestResultNamesAFileThatAPackageHasChangedMeanwhile(t *testing.T) {
+func TestResultNamesAFileThatAnInstallerHasChangedMeanwhile(t *testing.T) {
 	for name, test := range map[string]struct{ original, entry string }{
 		"a hotfix":               {"version 1", "from: one"},
 		"a copy of the original": {"one", "from: one"},

@@ -41,7 +41,7 @@ func TestEditedFileGoesWithItsEntry(t *testing.T) {
 		"from: one, to: /etc/deleted", "absent: true, to: /etc/created")
 	edited := []string{"/etc/added", "/etc/replaced", "/etc/secret"}
 	for _, path := range edited {
-		s.overwrite(path, padded(path, 20))
+		s.overwrite(path, "one\n"+path)
 	}
 	check(t, os.Remove(s.root+"/etc/deleted"))
 	s.create("/etc/created", "not ours", os.Geteuid(), 0o644)
@@ -57,7 +57,7 @@ func TestEditedFileGoesWithItsEntry(t *testing.T) {
 
 	s.displaceCopies("/etc/other", other)
 	for _, path := range edited {
-		s.hasSaved(padded(path, 20))
+		s.hasSaved("one\n" + path)
 	}
 }
 

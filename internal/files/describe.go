@@ -32,7 +32,7 @@ func (w *work) describe(c change) string {
 // warningsOf returns what an operator must know about a step.
 func warningsOf(step ledger.Step) (warnings []string) {
 	if step.Discards {
-		warnings = append(warnings, "something else had changed it meanwhile; if a package did, reinstall that package")
+		warnings = append(warnings, "something else had changed it meanwhile; if an installer did, run that again")
 	}
 	if step.KeepsOriginal && step.Record.Original.IsFormerSecret {
 		warnings = append(warnings, "its original may have a secret of an earlier fleet, so it does not come back")

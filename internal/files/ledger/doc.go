@@ -6,7 +6,7 @@
 //
 //   - The target is the list of files that the machine is about to get, rendered for this machine.
 //   - An attempt is one try of one bundle. If it fails, its revert places the target of the last successful attempt.
-//   - The original is what a path held before pace-node first changed it.
+//   - The original is what a path held before pace-node first changed it, or what a package has installed since.
 //   - Content is ours if an entry has asked for it. All other content is foreign.
 //   - To take a path back is to give it its original again. Without an original, that deletes the file.
 //
