@@ -62,7 +62,7 @@ func (f Folder) Adopt(good, next Bundle) error {
 	if err := f.linkAll(from, before, adding); err != nil {
 		return err
 	}
-	if err := workdir.Sync(filepath.Dir(before.folder), nil); err != nil {
+	if err := workdir.Sync(filepath.Dir(before.folder), nil, f.Flush); err != nil {
 		return err
 	}
 	if err := before.list.write(before.listPath); err != nil {

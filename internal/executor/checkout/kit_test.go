@@ -26,7 +26,8 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	dir := t.TempDir()
-	return &site{Folder: Folder{Dir: dir, LargeFiles: largefiles.Open(largefiles.Config{Dir: dir})}, t: t}
+	large := largefiles.Open(largefiles.Config{Dir: dir})
+	return &site{Folder: Folder{Dir: dir, LargeFiles: large, Flush: func() error { return nil }}, t: t}
 }
 
 func (s *site) must(err error) {

@@ -6,6 +6,7 @@ package checkout
 // before the first change. It becomes CONTENT.done when the folder has only that bundle, and the other lists go.
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/workdir"
+	"pace-node/internal/format/signed"
 	"pace-node/internal/system/durable"
 )
 
@@ -41,6 +43,19 @@ type entry struct {
 	Large *largefiles.File `json:"large,omitempty"`
 	// MayBeData is set in an adopted folder, for a file that only counts as pushed. It is never deleted.
 	MayBeData bool `json:"may_be_data,omitempty"`
+}
+
+// isIn reads content, and reports whether that is the file of e. Of a large file, it reads only the signed size.
+func (e entry) isIn(ctx context.Context, content io.Reader) (bool, error) {
+	if e.Large == nil {
+		sum, err := sumOf(content, e.Size)
+		return err == nil && sum == e.Sum, err
+	}
+	err := e.Large.Verify(ctx, content)
+	if errors.Is(err, signed.ErrDamaged) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // list has the entries of a bundle by their names, with forward slashes.

@@ -216,11 +216,8 @@ func (v *view) matches(name string, info fs.FileInfo, e entry) bool {
 		return false
 	}
 	defer file.Close()
-	if e.Large != nil {
-		return e.Large.IsIn(v.ctx, file)
-	}
-	sum, err := sumOf(file, size)
-	return err == nil && sum == e.Sum
+	isEqual, _ := e.isIn(v.ctx, file) // A file that cannot be read may be data.
+	return isEqual
 }
 
 // openRegular opens the file that info describes. Its folder's owner may have swapped it for a pipe or a link since.

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+
+	"pace-node/internal/executor/workdir"
 )
 
 func TestSwapChangesOnlyWhatAPushHasBrought(t *testing.T) {
@@ -64,12 +66,30 @@ func TestAnySwapFinishesOneThatWasCutShort(t *testing.T) {
 	if s.Swap(t.Context(), second) == nil || s.Has(first) || s.Has(second) {
 		t.Fatal("half a swap counts as complete")
 	}
-	s.holds(tree{"a": "2", "b": "1", "d": "2"})
-	s.put(s.Path(), tree{temporaryOf("b"): "half"})
+	s.holds(tree{"a": "1", "b": "1"})
+	s.put(s.Path(), tree{"a": "2", "d": "2", temporaryOf("b"): "half"}) // what a power cut may leave
 	s.RemoveExcept(t.Context(), nil)
 
 	s.swap(tree{"a": "3", "b": "3"})
 	s.holds(tree{"a": "3", "b": "3"})
+}
+
+func TestManyFilesAreFlushedBeforeAnyGetsItsName(t *testing.T) {
+	s := newSite(t)
+	files := tree{}
+	for i := range workdir.ManyFiles + 1 {
+		files[strconv.Itoa(i)] = "1"
+	}
+	b, errDisk := s.unpack(files), errors.New("the disk has failed")
+	s.Flush = func() error { return errDisk }
+	if err := s.Swap(t.Context(), b); !errors.Is(err, errDisk) {
+		t.Errorf("got %v", err)
+	}
+	s.holds(tree{})
+
+	s.Flush = func() error { return nil }
+	s.must(s.Swap(t.Context(), b))
+	s.holds(files)
 }
 
 func TestRevertMovesOnlyWhatHasChangedDuringItsAttempt(t *testing.T) {

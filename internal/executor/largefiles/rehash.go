@@ -54,7 +54,7 @@ func (c *Copies) verifyCopy(ctx context.Context, path string, file File) error {
 		return err
 	}
 	defer content.Close()
-	return readVerified(ctx, file, content, func([]byte) error { return nil })
+	return file.Verify(ctx, content)
 }
 
 // openCopy opens a large file by its path in Config.Dir. A script may have given the file's folder to another user.
