@@ -101,15 +101,16 @@ func (a *applier) setAsideChanged(s *state) {
 	if len(moved) == 0 {
 		return
 	}
-	outcome, output, _ := a.recordFiles(s, messages.StepPreviousFiles, func(out *journal.Recorder) (files.Outcome, error) {
+	describe := func(out *journal.Recorder) (files.Outcome, error) {
 		var outcome files.Outcome
 		for _, file := range moved {
 			outcome.Discarded = append(outcome.Discarded, file.From)
 			fmt.Fprintf(out, "%s had changed, and is now %s\n", file.From, file.To)
 		}
-		fmt.Fprintf(out, "The machine keeps such files of its last %d failed attempts.\n", checkout.KeptFailures)
+		fmt.Fprintf(out, "The machine keeps such files of its last %d reverts that had any.\n", checkout.KeptFailures)
 		return outcome, nil
-	})
+	}
+	outcome, output, _ := a.recordFiles(s, messages.StepPreviousFiles, describe)
 	s.Status.addSection("reverting the bundle's folder", output)
 	a.noteSideEffects(s, afterReverting(s.Status.SideEffects, outcome))
 }

@@ -62,7 +62,8 @@ func TestAnEditFailsItsOwnPushAndDoesNotBlockTheFix(t *testing.T) {
 		m := newMachine(t, "")
 		bad := files{"apply": m.script("apply", "false"), "app.ini": "pushed"}
 		bad[script] = m.script(script, "echo edit >app.ini")
-		if status := m.failsTo(0, m.key.Bundle(t, fleet, 1, bad)); status.SideEffects.Discarded != m.inFolder("app.ini") {
+		status := m.failsTo(0, m.key.Bundle(t, fleet, 1, bad))
+		if status.SideEffects.Discarded != m.inFolder("app.ini") {
 			t.Errorf("%s: the file is not named: %+v", script, status.SideEffects)
 		}
 		m.applies(m.key.Bundle(t, fleet, 2, files{"apply": m.script("fixed"), "app.ini": "pushed"}))

@@ -110,10 +110,9 @@ func (f Folder) linkAll(from string, before source, adding list) error {
 	}
 	f.LargeFiles.Share(links, func() {
 		for _, name := range adding.names() {
-			_, isListed := before.list[name]
 			info, _ := home.Lstat(old(name))
 			switch parent := path.Dir(name); {
-			case isListed || info == nil:
+			case before.list.has(name) || info == nil:
 			case parent != "." && !before.list[parent].Mode.IsDir(): // It is below a link.
 			case info.IsDir():
 				before.list[name] = entry{Mode: info.Mode()}

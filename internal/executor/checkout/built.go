@@ -51,7 +51,8 @@ func (f Folder) knownIn(attempt int64) list {
 
 	var record built
 	_ = durable.ReadJSON(filepath.Join(f.attemptDir(attempt), builtFile), 1, &record) // Then no small file is known.
-	folder, err := filepath.EvalSymlinks(f.ownCopy(attempt))                          // The list of mounts has no links.
+
+	folder, err := filepath.EvalSymlinks(f.ownCopy(attempt)) // The list of mounts has no links.
 	if err != nil || len(record.Pushed) == 0 {
 		return known
 	}
@@ -68,6 +69,23 @@ func (f Folder) knownIn(attempt int64) list {
 		return nil
 	})
 	return known
+}
+
+// hasOnlyKnown reports whether the folder of an attempt without a list has nothing but what its push has brought.
+func (f Folder) hasOnlyKnown(attempt int64) bool {
+	known, unwritten, folder := f.knownIn(attempt), f.LargeFiles.Unwritten(), f.ownCopy(attempt)
+	err := filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || path == folder {
+			return err
+		}
+		e, isKnown := known[filepath.ToSlash(path[len(folder)+1:])]
+		isWritten := e.Large != nil && unwritten[f.relative(path)].ID != e.Large.ID
+		if !isKnown || isWritten || e.MayBeData != d.IsDir() {
+			return fs.ErrExist
+		}
+		return nil
+	})
+	return err == nil
 }
 
 // isAsPushed reads a file only if its size and time are those of the push, because data may be huge.

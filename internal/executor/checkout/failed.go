@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// changedFile, in the folder of an attempt, lists the last good bundle's paths that were in the way before it began.
+	// changedFile, in the folder of an attempt, lists the last good bundle's paths that had changed before it.
 	changedFile = "changed.json"
 
 	// failedDir, in Folder.Dir, has a numbered folder for each attempt whose changes were moved away.
@@ -54,8 +54,7 @@ func (f Folder) inTheWay(ctx context.Context, b Bundle, except list) ([]string, 
 		return nil, err
 	}
 	defer v.root.Close()
-	isExcepted := func(name string) bool { _, found := except[name]; return found }
-	p, err := v.planFor(slices.DeleteFunc(v.wanted.list.names(), isExcepted))
+	p, err := v.planFor(slices.DeleteFunc(v.wanted.list.names(), except.has))
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +71,7 @@ func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle) (moved
 	notePath := filepath.Join(f.attemptDir(failed.Attempt), changedFile)
 	if earlier, err := readList(notePath); err == nil && exists(notePath) {
 		dropped, _ := f.inTheWayOfOnly(ctx, good, failed)
-		names = append(names, slices.DeleteFunc(dropped, func(name string) bool { _, was := earlier[name]; return was })...)
+		names = append(names, slices.DeleteFunc(dropped, earlier.has)...)
 	}
 	if len(names) == 0 {
 		return nil

@@ -64,6 +64,11 @@ type list map[string]entry
 // names returns each folder before its content.
 func (l list) names() []string { return slices.Sorted(maps.Keys(l)) }
 
+func (l list) has(name string) bool {
+	_, found := l[name]
+	return found
+}
+
 // storedList is the content of listFile. Its names are quoted, because JSON holds only valid UTF-8.
 type storedList struct {
 	Entries map[string]entry `json:"entries"`

@@ -26,7 +26,8 @@ func TestDecide(t *testing.T) {
 			[]spot{{"a", nil, usedFolder}, {"a/b", nil, pushedFile}}, plan{remove: []string{"a/b", "a"}},
 		},
 		"a file becomes a folder": {
-			[]spot{{"a", folder, pushedFile}, {"a/b", file, nothing}}, plan{remove: a, folders: a, write: []string{"a/b"}},
+			[]spot{{"a", folder, pushedFile}, {"a/b", file, nothing}},
+			plan{remove: a, folders: a, write: []string{"a/b"}},
 		},
 		"a folder becomes a file": {
 			[]spot{{"a", file, pushedFolder}, {"a/b", nil, pushedFile}}, plan{remove: []string{"a/b", "a"}, write: a},

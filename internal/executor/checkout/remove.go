@@ -37,7 +37,7 @@ func (f Folder) remove(ctx context.Context, attempt int64) (setAside []string) {
 		files = filepath.Join(dir, beforeDir, workdir.FilesDir)
 		f.removeKnown(ctx, attempt)
 	}
-	if f.HasList(attempt) {
+	if f.HasList(attempt) || (files == f.ownCopy(attempt) && f.hasOnlyKnown(attempt)) {
 		f.LargeFiles.RemoveAll(files)
 	} else if exists(files) {
 		setAside = f.setAside(files)
@@ -72,7 +72,7 @@ func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 		for _, name := range slices.Backward(before.list.names()) {
 			e, info := before.list[name], v.lstat(name, isFolder)
 			if !e.MayBeData || (info != nil && v.matches(name, info, e)) {
-				_ = os.Remove(filepath.Join(before.folder, name)) // This fails for a folder with files. What stays is set aside.
+				_ = os.Remove(filepath.Join(before.folder, name)) // What stays is set aside.
 			}
 		}
 	})

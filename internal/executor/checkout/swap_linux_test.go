@@ -65,9 +65,9 @@ func TestFilesGetTheirPushedModesButFoldersKeepThoseOfScripts(t *testing.T) {
 	s.holds(files)
 }
 
-// The marks are from a folder of commit 1a19f71e9, in which the push has brought conf.d/a and conf.d/old.
-func TestAnOldFolderLosesWhatItsPushHasBrought(t *testing.T) {
-	s := newSite(t)
+// unpackRecorded returns a folder of commit 1a19f71e9, with the marks that it has written.
+// The push has brought conf.d/a and conf.d/old, but not conf.d/mine.
+func (s *site) unpackRecorded() Bundle {
 	good := s.unpackOld(tree{"conf.d/a": "a\n", "conf.d/old": "old\n", "conf.d/mine": "old\n"})
 	s.put(s.attemptDir(good.Attempt), tree{builtFile: `{"pushed": [1119312383480255165, 2235978949807462815,
 		2832136515412083285, 6242088273510696828, 8318560164778618578, 10006904495186605925, 10346321832883622321,
@@ -76,7 +76,24 @@ func TestAnOldFolderLosesWhatItsPushHasBrought(t *testing.T) {
 		unpacked := time.Unix(1799457597, nanoseconds)
 		s.must(os.Chtimes(filepath.Join(s.ownCopy(good.Attempt), "conf.d", name), unpacked, unpacked))
 	}
+	return good
+}
 
+// A push that upgrades pace-node leaves the new version such a folder.
+func TestAnOldFolderWithoutDataIsDeleted(t *testing.T) {
+	s := newSite(t)
+	s.unpackRecorded()
+	s.must(os.Remove(filepath.Join(s.ownCopy(s.unpackRecorded().Attempt), "conf.d", "mine")))
+	places := s.RemoveExcept(t.Context(), nil)
+	if len(places) != 1 || len(s.Attempts()) > 0 {
+		t.Fatalf("set aside %q, and left %v", places, s.Attempts())
+	}
+	s.holdsIn(places[0], tree{"conf.d/a": "a\n", "conf.d/old": "old\n", "conf.d/mine": "old\n"})
+}
+
+func TestAnOldFolderLosesWhatItsPushHasBrought(t *testing.T) {
+	s := newSite(t)
+	good := s.unpackRecorded()
 	next := s.unpack(tree{"conf.d/a": "new"})
 	s.must(s.Adopt(good, next))
 	s.must(s.Swap(t.Context(), next))

@@ -12,12 +12,15 @@ import (
 
 func TestSwapChangesOnlyWhatAPushHasBrought(t *testing.T) {
 	s := newSite(t)
-	s.swap(tree{"same": "1", "new": "1", "gone/a": "1", "used/a": "1", "db": "1", "file": "1", "dir/a": "1", "case": "1"})
+	s.swap(tree{
+		"same": "1", "new": "1", "gone/a": "1", "used/a": "1", "db": "1", "file": "1", "dir/a": "1", "case": "1",
+	})
 	s.put(s.Path(), tree{"used/data": "mine", "db": "mine", "built": "mine"})
 
 	s.swap(tree{"same": "1", "new": "2", "file/a": "2", "dir": "2", "CASE": "1"})
 	s.holds(tree{
-		"same": "1", "new": "2", "file/a": "2", "dir": "2", "CASE": "1", "used/data": "mine", "db": "mine", "built": "mine",
+		"same": "1", "new": "2", "file/a": "2", "dir": "2", "CASE": "1",
+		"used/data": "mine", "db": "mine", "built": "mine",
 	})
 	if exists(s.path("gone")) {
 		t.Error("an empty folder has stayed")
