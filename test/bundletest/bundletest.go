@@ -55,6 +55,7 @@ func (k Key) Lock(t testing.TB, passphrase string) {
 func Folder(t testing.TB, files map[string]string) string {
 	t.Helper()
 	folder := t.TempDir()
+	check(t, os.Chmod(folder, 0o700)) // All is private, as with umask 077.
 	for name, content := range files {
 		path := filepath.Join(folder, name)
 		check(t, os.MkdirAll(filepath.Dir(path), 0o700))

@@ -86,14 +86,14 @@ func (f *loadedFolder) checkPrivateFiles(files *list.List) {
 }
 
 // usualReaders returns the readers of an ordinary file, which is OptionsFile or else the apply script.
-// Without those files it returns none, so that no file stands out.
+// The folder of a command may have neither, so its own readers count then.
 func (f *openedFolder) usualReaders() fs.FileMode {
 	for _, name := range []string{OptionsFile, "apply", "apply.ps1", "apply.cmd"} {
 		if _, err := f.root.Stat(name); err == nil {
 			return f.readersAllowedBy(name)
 		}
 	}
-	return 0
+	return f.readersAllowedBy(".")
 }
 
 func isPrivate(readers, usual fs.FileMode) bool {

@@ -182,3 +182,16 @@ func TestPrivateFileWithoutAnEntryNeedsADecision(t *testing.T) {
 	_, err := pack.Folder(folder, filter)
 	check(t, err)
 }
+
+func TestPrivateFileInTheFolderOfACommandNeedsADecision(t *testing.T) {
+	folder := bundletest.Folder(t, files{"report": "#!/bin/sh", ".pgpass": "a"})
+	_, err := pack.ForRun(folder, pack.Filter{}) // umask 077
+	check(t, err)
+
+	shell(t, folder, "chmod 755 . report")
+	if _, err := pack.ForRun(folder, pack.Filter{}); err == nil || !strings.HasPrefix(err.Error(), ".pgpass:") {
+		t.Errorf("got %v, want .pgpass to be refused", err)
+	}
+	_, err = pack.ForRun(folder, pack.Filter{Include: []string{"/.pgpass"}})
+	check(t, err)
+}
