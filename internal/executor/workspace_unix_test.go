@@ -63,6 +63,7 @@ func TestFolderInWhichTheCommandHasWrittenStaysAndIsNamed(t *testing.T) {
 		"ln -s /srv latest":          true,
 		"mkfifo pipe":                true,
 
+		`cd "${PACE_SCRATCH:?}" && echo >log`:                   false,
 		"cat shop.sql":                                          false,
 		"rm shop.sql; chmod 700 lib/*; mkdir a":                 false,
 		`rm -r "$PWD"`:                                          false,
