@@ -16,7 +16,7 @@ const (
 	run      = "pacectl run host1 --key=/root/ops "
 )
 
-// daemon returns a command that starts a daemon with this name, unless it runs. At SIGTERM, it creates /root/NAME.ended.
+// daemon returns a command that starts a daemon, unless it runs. At SIGTERM, the daemon creates /root/NAME.ended.
 func daemon(name string) string {
 	return "pgrep -x " + name + " || { cp /bin/sh /root/" + name + "; setsid /root/" + name +
 		` -c 'trap ": >/root/` + name + `.ended; exit" TERM; while :; do sleep 1; done' >/dev/null 2>&1 & }`
@@ -46,7 +46,7 @@ func TestDaemonsAndMounts(t *testing.T) {
 
 	t.Log("the daemons of apply, a then command and a run live on")
 	h.Write("/root/site/shop.tar", "first")
-	h.Write("/root/site/pace.yaml", "files:", "  - from: shop.tar", "    to: /var/tmp/shop.tar", "    then: sh /root/then")
+	h.Write("/root/site/pace.yaml", "files: [{from: shop.tar, to: /var/tmp/shop.tar, then: sh /root/then}]")
 	h.Write("/root/then", daemon("of-then"))
 	h.Write("/root/command", daemon("of-run"))
 	h.WriteScript("apply", daemon("of-apply"))
