@@ -26,7 +26,9 @@ type Status struct {
 	// Carried is from the Request too. A leader that has lost the attempt in a recovery needs it.
 	Carried []terms.Change `json:"carried,omitempty"`
 
-	Error       string `json:"error"`        // why the attempt failed or is deferred, or why the machine did not reboot
+	// Error says why the attempt failed or is deferred, or why the machine did not reboot.
+	// The reason for a deferral is only for administrators, because it may be the last line of ready.
+	Error       string `json:"error"`
 	BeforeApply bool   `json:"before_apply"` // apply has not started, so nothing was changed
 	Repair      bool   `json:"repair"`       // the attempt applies the current bundle again, and never reverts
 	CutOff      bool   `json:"cut_off"`      // the attempt failed because the node's network test did not pass

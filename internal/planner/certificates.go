@@ -230,7 +230,7 @@ func (p *Plan) renewalObstacle(m *machine) (Obstacle, string) {
 	case deployment.LocalHold.On:
 		return ObstacleLocalHold, "its own administrator holds it"
 	case m.renews && deployment.State == fleet.AttemptDeferred && len(deployment.Carried) == 0:
-		return ObstacleReady, "it is not ready: " + m.deferralReason()
+		return ObstacleReady, "it is not ready: " + p.deferralReason(m)
 	}
 	return p.obstacleToApply(m)
 }

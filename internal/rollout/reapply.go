@@ -75,5 +75,8 @@ func (s *Service) Upgrade(ctx context.Context, id, version string) (requested bo
 	}
 
 	// The attempt has ended, but the machine still runs another version.
+	if deployment.State == fleet.AttemptDeferred { // That is a later attempt, and its reason is a script's output.
+		deployment.Error = ""
+	}
 	return false, errors.New(cmp.Or(deployment.Error, "the bundle's apply did not install $PACE_UPGRADE"))
 }

@@ -28,7 +28,7 @@ type audience int
 
 const (
 	forMembers        audience = iota
-	forAdministrators          // The list also has the facts, and what failed scripts printed last.
+	forAdministrators          // The list also has the facts, and what scripts printed last.
 )
 
 // ListMachines returns one part of a list of machines, with what every member may know.
@@ -36,7 +36,7 @@ func (b *Backend) ListMachines(ctx context.Context, from api.Sender, query api.M
 	return b.listMachines(ctx, from, query, forMembers)
 }
 
-// ListFullMachines returns one part of a list of machines, with their facts and what their failed scripts printed last.
+// ListFullMachines returns one part of a list of machines, with their facts and what their scripts printed last.
 // A learner knows only its own facts.
 func (b *Backend) ListFullMachines(
 	ctx context.Context, from api.Sender, query api.MachineQuery,
@@ -135,7 +135,7 @@ func candidates(v *fleet.View, query api.MachineQuery) iter.Seq[fleet.Member] {
 func (b *Backend) describeAll(
 	status *membership.Status, members iter.Seq[fleet.Member], readers audience,
 ) iter.Seq[*api.MemberStatus] {
-	describeRollout := b.Rollout.Describer(status.Fleet)
+	describeRollout := b.Rollout.Describer(status.Fleet, readers == forAdministrators)
 	return func(yield func(*api.MemberStatus) bool) {
 		for m := range members {
 			out := b.memberStatus(status, &m)

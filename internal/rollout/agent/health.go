@@ -12,7 +12,6 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/util/async"
 	"pace-node/internal/util/limit"
-	"pace-node/internal/util/redact"
 )
 
 // checkGap is the wait between two runs of check after a revert.
@@ -115,8 +114,7 @@ func (s *Service) setHealth(unhealthy, lastLine string) {
 	case "":
 		s.cfg.Logger.Info("This machine is healthy again", "event", "check-passed")
 	default:
-		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed",
-			redact.AttrLastLine, lastLine)
+		s.cfg.Logger.Warn("This machine is unhealthy: "+unhealthy, "event", "check-failed")
 	}
 	s.progress.Unhealthy = unhealthy
 	s.progress.UnhealthyLine = lastLine

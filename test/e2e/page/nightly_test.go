@@ -110,7 +110,7 @@ func TestPanelOverridesADeferralAndFollowsARun(t *testing.T) {
 	b.Open(dashboard(t, alder))
 	b.Shows("#history", persian)
 	b.Activate(rowOf(alder.Status().ID))
-	b.Shows("#panel .problem", persian)
+	b.Shows("#journal", "deferred: "+persian)
 	b.Activate("[name=apply-now]")
 	b.Activate("[name=confirm]")
 	b.Shows("#panel dl", "up to date")

@@ -103,7 +103,8 @@ func TestRenewalWithoutAStuckPushObeysReady(t *testing.T) {
 		s.startPush(s.web, "--canary="+canary.Name)
 
 		problem := s.wantProblem("renewal-overdue", busy)
-		s.Contains(problem.Detail, "a build")
+		s.omits(problem.Detail, "a build") // Every account can read a health check.
+		s.Contains(s.wantExit(s.pacectl("status"), 0), "a build")
 		s.Contains(problem.Remedy, "--now")
 		s.Contains(problem.Detail, "ignores the ready script")
 		s.Equal(s.askedDuring(30*time.Second, busy) <= 2, true)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pace-node/internal/api"
+	"pace-node/internal/cli/session"
 	"pace-node/internal/executor/trust"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/signed"
@@ -247,7 +248,11 @@ func (s *site) wantProgress(progress planner.Progress) (why string) {
 	return s.leader().Fleet().Rollout.Why
 }
 
-func (s *site) status(h *host) api.MemberStatus { return s.leader().StatusOf(h.Machine) }
+// status returns h as the leader's administrator gets it.
+func (s *site) status(h *host) api.MemberStatus {
+	list := sim.Ask(s.leader().Machine, api.ListFullMachines, api.MachineQuery{Names: []string{h.ID()}, Own: true})
+	return session.WithID(list.Members, h.ID())
+}
 
 // wantState waits for the state of hosts, and returns the first one's cause.
 func (s *site) wantState(state planner.State, hosts ...*host) (cause string) {
