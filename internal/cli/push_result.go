@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"golang.org/x/crypto/ssh"
-
 	"pace-node/internal/api"
 	"pace-node/internal/cli/await"
 	"pace-node/internal/cli/review"
@@ -20,8 +18,8 @@ import (
 // This file waits for a push or a rollback, and suggests what to do next.
 
 // awaitPush waits until a push or rollback has rolled out, and prints the result. before is the fleet's status from
-// before the push. serial and key identify the push: they are its signed serial number and the key that signed it.
-func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, serial int64, key ssh.PublicKey) error {
+// before the push. question names the push.
+func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, question planner.Question) error {
 	headline := func(verdict *api.Verdict, reach string) []string {
 		lines := []string{cmp.Or(verdict.Change, "The push") + " is on " + reach + "."}
 		if verdict.Result() == planner.Success {
@@ -37,7 +35,6 @@ func awaitPush(s *session.Session, before *session.Fleet, p review.Proposal, ser
 		return lines
 	}
 
-	question := planner.Question{Push: serial, Signer: ssh.FingerprintSHA256(key)}
 	c := await.Change{Question: question, Headline: headline, Undo: undoCommand(before, p)}
 	if c.Undo == "" {
 		proposed := api.Pushed{Archive: p.Archive, Only: p.Only}

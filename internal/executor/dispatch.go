@@ -33,6 +33,8 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 		a.runs.RemoveUnusedStdout() // Checks come regularly, so they also delete the old output of commands.
 		a.largeFiles.RemoveOldStaged()
 		answer.Status, err = a.check(request.Brief)
+	case MethodDrift:
+		answer.Drift, err = a.drift()
 	case MethodFacts:
 		answer.Facts, err = a.facts()
 	case MethodAcceptedState:

@@ -41,6 +41,7 @@ type (
 		Refusal  string         `json:"refusal"` // see RefusalNamed
 		Chunk    messages.Chunk `json:"chunk,omitzero"`
 		Deferral string         `json:"deferral,omitempty"`
+		Drift    string         `json:"drift,omitempty"`
 
 		BootID string `json:"boot_id,omitempty"` // comes with the Status of MethodWait
 
@@ -72,6 +73,7 @@ const (
 	MethodConfirm       Method = "confirm"  // report whether the node's network test has passed
 	MethodAbandon       Method = "abandon"  // fail an attempt whose push was rolled back
 	MethodCheck         Method = "check"    // run the check script
+	MethodDrift         Method = "drift"    // compare the placed files
 	MethodFacts         Method = "facts"    // run the facts script
 	MethodAcceptedState Method = "holdings" // list the push, secrets and labels that the machine has accepted
 	MethodWithdraw      Method = "withdraw" // delete the secrets that a machine without a push no longer gets

@@ -4,12 +4,14 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"pace-node/internal/api"
 	"pace-node/internal/executor"
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/util/async"
 )
 
 // Heartbeat is the longest that a machine delays its answer about a running attempt whose phase has not changed.
@@ -134,6 +136,16 @@ func (s *Service) Deferral(ctx context.Context, _ api.None) (api.Deferral, error
 		return api.Deferral{Reason: <-reason}, ctx.Err()
 	case <-ctx.Done():
 		return api.Deferral{}, ctx.Err()
+	}
+}
+
+// FindDrift compares this machine's placed files now. It waits while the executor runs a script, such as check.
+func (s *Service) FindDrift(ctx context.Context, _ api.None) (api.Drift, error) {
+	for {
+		drift, err := s.executor.Drift(ctx)
+		if !errors.Is(err, executor.ErrBusy) || !async.Sleep(ctx, checkGap) {
+			return api.Drift{Drift: drift}, err
+		}
 	}
 }
 
