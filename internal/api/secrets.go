@@ -1,6 +1,10 @@
 package api
 
-import "pace-node/internal/util/redact"
+import (
+	"pace-node/internal/format/clip"
+	"pace-node/internal/util/redact"
+	"pace-node/internal/util/slicesx"
+)
 
 // SecretRequest sets a secret.
 type SecretRequest struct {
@@ -12,6 +16,31 @@ type SecretRequest struct {
 // SecretRef names a secret.
 type SecretRef struct {
 	Name string `json:"name"`
+}
+
+// Remains names a machine's files that may still hold a secret which the machine has deleted.
+type Remains struct {
+	Machine string   `json:"machine,omitempty"` // its name; the leader sets it
+	Paths   []string `json:"paths,omitempty"`   // the first few
+	Count   int      `json:"count,omitempty"`   // of all files
+}
+
+// Cleaned returns r with a few short, printable paths.
+func (r Remains) Cleaned() Remains {
+	const mostPaths, longestPath = 20, 300
+	r.Paths = slicesx.Map(r.Paths[:min(len(r.Paths), mostPaths)], func(path string) string {
+		return clip.Line(path, longestPath)
+	})
+	r.Count = max(r.Count, len(r.Paths))
+	return r
+}
+
+// RemainsList is the answer of FindRemains. Each list has only the first few machines by name.
+type RemainsList struct {
+	Holders     []Remains `json:"holders,omitempty"`
+	HolderCount int       `json:"holder_count,omitempty"`
+	Silent      []string  `json:"silent,omitempty"` // the names of the machines that could not tell
+	SilentCount int       `json:"silent_count,omitempty"`
 }
 
 // SecretDigest names the signed file of a secret.

@@ -9,7 +9,6 @@ import (
 
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/trust"
-	"pace-node/internal/files"
 )
 
 // dispatch runs a call's method. file is the bundle or the archive that follows the call.
@@ -50,12 +49,14 @@ func (a *applier) dispatch(ctx context.Context, request Call, file io.Reader) (a
 	case MethodSigners:
 		err = a.verifier.FollowSigners(request.Self, request.Signers)
 	case MethodSecretFiles:
-		answer.SecretFiles, err = files.ForLeave(a.home.Dir, a.FilesRoot).SecretFiles(ctx)
+		answer.SecretFiles, err = a.folders.placed.SecretFiles(ctx)
+	case MethodRemains:
+		answer.Remains, err = a.folders.placed.Remains(ctx, request.Secret)
 	case MethodBind:
 		err = a.verifier.BindKeysForNode(request.Self.Fleet)
 	case MethodLeave:
 		a.largeFiles.DropStaged()
-		err = secrets.DeleteAll(a.home)
+		err = a.withdrawAll()
 	case MethodDeleteValues:
 		err = secrets.DeleteHelperFiles(a.home)
 	case MethodWait:

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -154,6 +155,100 @@ func TestSavedEditsGoWithTheirSecret(t *testing.T) {
 				t.Errorf("the copy of /etc/%s must stay: %v", name, stays)
 			}
 		}
+	}
+}
+
+func TestEditThatIsSavedAfterItsSecretHasGoneIsDeleted(t *testing.T) {
+	const edit = "swordfish # an edit"
+	for name, attempt := range map[string]func(*server){
+		"dropped":  func(s *server) { s.places() },
+		"replaced": func(s *server) { s.places("from: one, to: /etc/a") },
+		"reverted": func(s *server) { s.reverts(s.serial, "from: one, to: /etc/a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newServer(t)
+			s.places("from: secret.tmpl, to: /etc/a")
+			s.overwrite("/etc/a", edit)
+			s.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}}
+			attempt(s)
+			if contentsBelow(s.home.Dir + "/saved")[edit] {
+				t.Error("the saved edit has stayed")
+			}
+			s.hasRemains()
+		})
+	}
+}
+
+// hasRemains checks the contents of the files that the machine names for its deleted password, and returns them.
+func (s *server) hasRemains(want ...string) (paths []string) {
+	s.t.Helper()
+	paths, err := s.Remains(s.t.Context(), "password")
+	check(s.t, err)
+
+	var got []string
+	for i, path := range paths {
+		if strings.HasPrefix(path, "/etc/") {
+			paths[i] = s.root + path
+		}
+		got = append(got, readHolding(paths[i]).content)
+	}
+	if !slices.Equal(got, want) {
+		s.t.Errorf("named %q, which hold %q; want %q", paths, got, want)
+	}
+	return paths
+}
+
+func TestFilesThatKeepADeletedSecretAreNamed(t *testing.T) {
+	const secret, plain = "from: secret.tmpl, to: /etc/a", "from: one, to: /etc/a"
+	large := strings.Repeat("#", 500) + " swordfish"
+	withOriginal := func(content string) func(*server) {
+		return func(s *server) {
+			s.create("/etc/a", content, os.Geteuid(), 0o600)
+			s.places(secret)
+			s.places(plain)
+		}
+	}
+
+	for name, test := range map[string]struct {
+		before func(*server)
+		want   []string
+	}{
+		"original":           {withOriginal("P=swordfish"), []string{"P=swordfish"}},
+		"original set aside": {withOriginal(large), []string{large}},
+		"other original":     {withOriginal("P=trout"), nil},
+		"edit set aside":     {func(s *server) { s.places(secret); s.overwrite("/etc/a", large) }, []string{large}},
+		"replaced":           {func(s *server) { s.places(secret) }, nil},
+		"kept": {func(s *server) {
+			s.places("from: secret.tmpl, to: /etc/b, keep: true")
+			s.places()
+			s.places()
+		}, []string{"swordfish"}},
+		"joined again": {func(s *server) {
+			s.rejoin(map[string]string{"role": "db"})
+			s.places("from: secret.tmpl, to: /etc/b")
+			check(s.t, s.DeleteSecrets(s.t.Context()))
+			s.rejoin(nil)
+		}, []string{"swordfish"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newServer(t)
+			s.options.CopyLimits = smallLimits
+			s.reboot()
+			test.before(s)
+
+			s.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}}
+			for range 2 {
+				s.places(plain)
+				s.hasRemains(test.want...)
+			}
+
+			// The advice is to delete them. The entry can still go afterwards.
+			for _, path := range s.hasRemains(test.want...) {
+				check(t, os.Remove(path))
+			}
+			s.places()
+			s.hasRemains()
+		})
 	}
 }
 

@@ -33,6 +33,8 @@ type (
 		Self    trust.Identity       `json:"self,omitzero"`
 		Signers []string             `json:"signers,omitempty"`
 		Offered []int                `json:"offered,omitempty"` // large files, by their index in signed.LargeFiles
+
+		Secret string `json:"secret,omitempty"` // for MethodRemains: a name
 	}
 	// Reply is the answer to a Call. Error and Refusal describe a failure. Each method fills at most one other field.
 	Reply struct {
@@ -53,6 +55,7 @@ type (
 		Lacking []int `json:"lacking,omitempty"` // large files, as in Call.Offered
 
 		SecretFiles []messages.SecretFile `json:"secret_files,omitempty"`
+		Remains     []string              `json:"remains,omitempty"`
 
 		// The cause of Error, if it is of one of these types.
 		NoRoom      *durable.NoRoomError `json:"no_room,omitempty"`
@@ -81,6 +84,7 @@ const (
 	MethodCommand       Method = "command"  // start or follow a command of "pacectl run"
 	MethodSigners       Method = "signers"  // update the trusted keys from the fleet's signer list
 	MethodSecretFiles   Method = "placed"   // list the placed files that hold a secret
+	MethodRemains       Method = "remains"  // list the files that may still hold a deleted secret
 	MethodBind          Method = "bind"     // limit the keys that have no fleet yet to the machine's fleet
 	MethodLeave         Method = "leave"    // delete the secrets, because the machine has left its fleet
 	MethodDeleteValues  Method = "values"   // delete the copies of the helper's files, for the same reason

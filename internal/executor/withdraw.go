@@ -5,6 +5,7 @@ package executor
 import (
 	"fmt"
 
+	"pace-node/internal/executor/secrets"
 	"pace-node/internal/format/messages"
 )
 
@@ -16,6 +17,26 @@ func (a *applier) withdraw(s state, update messages.SecretUpdate) error {
 		}
 	}
 	return nil
+}
+
+// withdrawLateCopies follows the placing of files, which may have saved an edit with a withdrawn secret.
+func (a *applier) withdrawLateCopies(s *state) error {
+	if err := a.folders.secretsOf(s.LastGood).DeleteLateCopies(a.home, s.Trying.Secrets); err != nil {
+		return fmt.Errorf("cannot delete the saved edits with a removed secret: %w", err)
+	}
+	_ = a.folders.placed.PruneRemains(a.ctx) // The next attempt tries again.
+	return nil
+}
+
+// withdrawAll deletes all secrets, because the machine has left its fleet. It may join that fleet again.
+func (a *applier) withdrawAll() error {
+	s, _ := a.store.current() // A damaged state must not keep a secret on the machine.
+	for _, b := range s.bundlesInUse() {
+		for name := range b.Secrets {
+			a.folders.secretsOf(b).NoteRemains(name)
+		}
+	}
+	return secrets.DeleteAll(a.home)
 }
 
 // withdrawWithoutAttempt is for a machine that no push selects any more. The placed files stay.

@@ -18,7 +18,7 @@ import (
 	"pace-node/internal/system/durable"
 )
 
-// ForLeave returns a Machine for the functions of this file. root is "" except in tests.
+// ForLeave returns a Machine for the functions of this file and of remains.go. root is "" except in tests.
 func ForLeave(dir, root string) Machine {
 	return Machine{Dir: dir, Tree: disk.Tree{Root: root, Allows: list.CheckNotOurs, Failpoint: func(string) {}}}
 }

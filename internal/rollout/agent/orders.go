@@ -155,3 +155,9 @@ func (s *Service) WithdrawSecrets(ctx context.Context, order api.WithdrawRequest
 	request.Secrets.Delete = order.Delete
 	return api.None{}, s.executor.Withdraw(ctx, request)
 }
+
+// ListRemains names the files that may still hold a secret which this machine has deleted.
+func (s *Service) ListRemains(ctx context.Context, secret api.SecretRef) (api.Remains, error) {
+	paths, err := s.executor.Remains(ctx, secret.Name)
+	return api.Remains{Paths: paths, Count: len(paths)}.Cleaned(), err
+}
