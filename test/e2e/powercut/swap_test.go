@@ -65,6 +65,9 @@ func (m *machine) cutPowerWhen(isDue func() bool) {
 		}
 	}
 	m.Kill()
+
+	// Any program's fsync saves all renames so far, but not the content of the renamed files.
+	m.Host.Run("sh", "-ec", `echo >>"$0"; sync "$0"`, m.disk.dir+"/other-program")
 	m.disk.cutPower()
 }
 
