@@ -6,6 +6,7 @@ package checkout
 import (
 	"cmp"
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,11 +41,19 @@ func (f Folder) NoteChanged(ctx context.Context, good, next Bundle) error {
 }
 
 // inTheWayOfOnly returns what is in the way of b, at the paths that other lacks.
+// That includes a file of b where other has a folder, because a swap removes no folder with a script's files in it.
 func (f Folder) inTheWayOfOnly(ctx context.Context, b, other Bundle) ([]string, error) {
 	shared, err := f.sourceOf(other)
 	if err != nil {
 		return nil, err
 	}
+	own, err := f.sourceOf(b)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(shared.list, func(name string, e entry) bool {
+		return e.Mode.IsDir() && !own.list[name].Mode.IsDir()
+	})
 	return f.inTheWay(ctx, b, shared.list)
 }
 

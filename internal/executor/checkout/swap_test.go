@@ -111,6 +111,23 @@ func TestRevertMovesOnlyWhatHasChangedDuringItsAttempt(t *testing.T) {
 	s.holdsIn(s.failurePath(1), tree{"app.ini": "built", "motd": "edited"})
 }
 
+func TestRevertBringsBackAFileWhereTheFailedPushHasUsedAFolder(t *testing.T) {
+	s := newSite(t)
+	good := s.swap(tree{"app": "1", "state": "1"})
+	s.must(os.Remove(s.path("state")))
+	s.put(s.Path(), tree{"state/db": "mine"})
+
+	failed := s.unpack(tree{"app/main.py": "2", "state/README": "2"})
+	s.must(s.NoteChanged(t.Context(), good, failed))
+	s.must(s.Swap(t.Context(), failed))
+	s.put(s.Path(), tree{"app/main.pyc": "built"})
+
+	s.SetAsideChanged(t.Context(), good, failed)
+	s.must(s.SwapInRevert(t.Context(), good))
+	s.holds(tree{"app": "1", "state/db": "mine", "state/README": "2"})
+	s.holdsIn(s.failurePath(1), tree{"app/main.py": "2", "app/main.pyc": "built"})
+}
+
 func TestAPushThatFailsEveryDayFillsNoDisk(t *testing.T) {
 	s := newSite(t)
 	s.put(filepath.Join(s.Dir, setAsideDir), tree{"20270104-093000-K3TQ7WZA/data": "mine"})
