@@ -62,6 +62,7 @@ func (f Folder) Adopt(good, next Bundle) error {
 	if err := f.linkAll(from, before, adding); err != nil {
 		return err
 	}
+	f.separate(before, coming)
 	if err := workdir.Sync(filepath.Dir(before.folder), nil, f.Flush); err != nil {
 		return err
 	}
@@ -128,6 +129,27 @@ func (f Folder) linkAll(from string, before source, adding list) error {
 		}
 	})
 	return err
+}
+
+// separate links the small files that a swap to coming leaves alone to their equals in coming.
+// Otherwise a script that writes to such a file would also change what the revert needs.
+func (f Folder) separate(before, coming source) {
+	temporary := filepath.Join(filepath.Dir(before.folder), temporaryOf(""))
+	for name, e := range before.list {
+		if next := coming.list[name]; e.Sum == "" || e.Sum != next.Sum || !(e.Mode | next.Mode).IsRegular() {
+			continue
+		}
+
+		// Any other file in before may have the only copy of some data.
+		second := filepath.Join(before.folder, name)
+		if info, err := os.Lstat(second); err != nil || !isSameFile(info, filepath.Join(f.Path(), name)) {
+			continue
+		}
+		_ = os.Remove(temporary) // A crash may have left it.
+		if os.Link(filepath.Join(coming.folder, name), temporary) == nil {
+			_ = os.Rename(temporary, second) // Otherwise only that revert fails.
+		}
+	}
 }
 
 // add lists a file that is in s.folder. expected is what is known about it.

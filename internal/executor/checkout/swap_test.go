@@ -172,6 +172,19 @@ func TestAnOldFolderLastsWhereItIs(t *testing.T) {
 	s.holdsIn(places[0], tree{"apply": "1"})
 }
 
+func TestTheFirstRevertInAnOldFolderUndoesAnEditInPlace(t *testing.T) {
+	s := newSite(t)
+	old := tree{"apply": "1", "app.ini": "1"}
+	good, failed := s.unpackOld(old), s.unpack(tree{"apply": "2", "app.ini": "1"})
+	s.must(s.Adopt(good, failed))
+	s.must(s.Swap(t.Context(), failed))
+	s.put(s.Path(), tree{"app.ini": "edited"})
+
+	s.SetAsideChanged(t.Context(), good, failed)
+	s.must(s.SwapInRevert(t.Context(), good))
+	s.holds(old)
+}
+
 func TestTheSamePushReplacesNoChangedFileInAnOldFolder(t *testing.T) {
 	s := newSite(t)
 	good, again := s.unpackOld(tree{"shop.db": "orders"}), s.unpack(tree{"shop.db": "empty"})
