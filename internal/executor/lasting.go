@@ -97,7 +97,7 @@ func (a *applier) testAfterApply(s *state) error {
 
 // setAsideChanged moves away what has changed at pushed paths during the failed attempt.
 func (a *applier) setAsideChanged(s *state) {
-	moved := a.folders.lasting.SetAsideChanged(a.ctx, s.LastGood.checkout(), s.Trying.checkout())
+	moved := a.folders.lasting.SetAsideChanged(a.ctx, s.LastGood.checkout(), s.Trying.checkout(), a.secretFinder(s))
 	if len(moved) == 0 {
 		return
 	}

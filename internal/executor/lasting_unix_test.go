@@ -5,8 +5,10 @@ package executor_test
 // Package checkout tests the swap. This file tests when it happens.
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -128,5 +130,60 @@ func TestLargeFilesTakeTheirSpaceOnce(t *testing.T) {
 	lasting, err := os.Stat(m.inFolder(videoPath))
 	if err != nil || !os.SameFile(own, lasting) {
 		t.Errorf("the folder has a copy: %v", err)
+	}
+}
+
+// filesWith returns the names of the executor's files that hold text.
+func (m *machine) filesWith(text string) string {
+	var names []string
+	check(m.t, filepath.WalkDir(m.home.Dir, func(path string, _ fs.DirEntry, err error) error {
+		if content, _ := os.ReadFile(path); strings.Contains(string(content), text) {
+			names = append(names, filepath.Base(path))
+		}
+		return err
+	}))
+	slices.Sort(names)
+	return strings.Join(names, " ")
+}
+
+func TestCopiesInScratchAndSetAsideGoWithTheirSecret(t *testing.T) {
+	const secrets = `"$PACE_PROVISIONED"/secrets`
+	ends := map[string]func(m *machine){
+		"leave": func(m *machine) { check(t, m.DeleteSecrets(t.Context())) },
+		"a removal that fails": func(m *machine) {
+			m.request.Secrets = messages.SecretUpdate{Delete: []string{"db", "late"}}
+			m.failsTo(1, m.bundle(4, "bad", "false"))
+			if got := m.filesWith("stays here"); !strings.Contains(got, "mail.ini") {
+				t.Errorf("the file with another secret is gone: %q", got)
+			}
+		},
+	}
+	for name, end := range ends {
+		m := newMachine(t, "")
+		m.request.Secrets.Signed = []string{
+			signSecret(t, m.key, fleet, "db", 1, "swordfish"), signSecret(t, m.key, fleet, "mail", 1, "stays here"),
+		}
+		m.applies(m.bundle(1, "good", "test ! -e "+secrets+`/db || cp `+secrets+`/db "$PACE_SCRATCH/copy"`))
+
+		// Only the failed attempt has the secret "late".
+		m.request.Secrets.Signed = []string{signSecret(t, m.key, fleet, "late", 1, "late password")}
+		edits := m.script("edits", "cat "+secrets+"/[dm]* >both.ini", "cat "+secrets+"/mail >mail.ini",
+			"cat "+secrets+"/late >late.ini", "echo or''ders >shop.db")
+		bad := files{"apply": edits, "both.ini": "", "mail.ini": "", "late.ini": "", "shop.db": ""}
+		m.failsTo(1, m.key.Bundle(t, fleet, 2, bad))
+
+		m.request.Secrets = messages.SecretUpdate{Delete: []string{"unrelated"}}
+		m.failsTo(1, m.bundle(3, "bad", "false"))
+		if got := m.filesWith("swordfish") + " " + m.filesWith("late password"); got != "both.ini copy db late.ini" {
+			t.Fatalf("%s: before, the secrets are in %q", name, got)
+		}
+
+		end(m)
+		if got := m.filesWith("swordfish") + m.filesWith("late password"); got != "" {
+			t.Errorf("%s: the secrets are still in %q", name, got)
+		}
+		if got := m.filesWith("orders"); got != "shop.db" {
+			t.Errorf("%s: the data without a secret is in %q", name, got)
+		}
 	}
 }

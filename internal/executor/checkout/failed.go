@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+
+	"pace-node/internal/util/redact"
 )
 
 const (
@@ -72,7 +74,7 @@ func (f Folder) inTheWay(ctx context.Context, b Bundle, except list) ([]string, 
 
 // SetAsideChanged moves away what has changed during the attempt of failed, at its own paths and at those of good.
 // good may be empty. A file that cannot be moved stays, and the next attempt names it.
-func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle) (moved []Moved) {
+func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle, secrets *redact.Finder) (moved []Moved) {
 	if !f.Has(failed) { // No script has run, or this is done already.
 		return nil
 	}
@@ -86,11 +88,15 @@ func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle) (moved
 		return nil
 	}
 
+	below := map[string]string{}
+	for _, name := range names {
+		below[name] = f.secretFolders(name, secrets)
+	}
 	kept := f.keptFailures()
 	place := f.failurePath(slices.Max(append(kept, 0)) + 1)
 	f.LargeFiles.Relink(func() {
 		for _, name := range names {
-			m := Moved{From: filepath.Join(f.Path(), name), To: filepath.Join(place, name)}
+			m := Moved{From: filepath.Join(f.Path(), name), To: filepath.Join(place, below[name], name)}
 			if f.move(m.From, m.To) == nil {
 				moved = append(moved, m)
 			}

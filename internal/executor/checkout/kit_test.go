@@ -11,12 +11,15 @@ import (
 
 	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/executor/workdir"
+	"pace-node/internal/util/redact"
 )
 
 // tree has the content of files by their names. The content of a link starts with linkTo.
 type tree = map[string]string
 
 const linkTo = "-> "
+
+var noSecrets = redact.NewFinder(redact.Fingerprints{})
 
 type site struct {
 	Folder

@@ -105,7 +105,7 @@ func TestRevertMovesOnlyWhatHasChangedDuringItsAttempt(t *testing.T) {
 	s.must(s.Swap(t.Context(), failed))
 	s.put(s.Path(), tree{"app.ini": "built", "motd": "edited", "shop.db": "more orders"})
 
-	s.SetAsideChanged(t.Context(), good, failed)
+	s.SetAsideChanged(t.Context(), good, failed, noSecrets)
 	s.must(s.SwapInRevert(t.Context(), good))
 	s.holds(tree{"shop.db": "more orders", "app.ini": "1", "motd": "1"})
 	s.holdsIn(s.failurePath(1), tree{"app.ini": "built", "motd": "edited"})
@@ -122,7 +122,7 @@ func TestRevertBringsBackAFileWhereTheFailedPushHasUsedAFolder(t *testing.T) {
 	s.must(s.Swap(t.Context(), failed))
 	s.put(s.Path(), tree{"app/main.pyc": "built"})
 
-	s.SetAsideChanged(t.Context(), good, failed)
+	s.SetAsideChanged(t.Context(), good, failed, noSecrets)
 	s.must(s.SwapInRevert(t.Context(), good))
 	s.holds(tree{"app": "1", "state/db": "mine", "state/README": "2"})
 	s.holdsIn(s.failurePath(1), tree{"app/main.py": "2", "app/main.pyc": "built"})
@@ -136,7 +136,7 @@ func TestAPushThatFailsEveryDayFillsNoDisk(t *testing.T) {
 	for day := 1; day <= days; day++ {
 		failed := s.swap(tree{"app.ini": "pushed"})
 		s.put(s.Path(), tree{"app.ini": strconv.Itoa(day)})
-		s.SetAsideChanged(t.Context(), Bundle{}, failed)
+		s.SetAsideChanged(t.Context(), Bundle{}, failed, noSecrets)
 		if day > days-KeptFailures {
 			want["failed/"+strconv.Itoa(day)+"/app.ini"] = strconv.Itoa(day)
 		}
@@ -180,7 +180,7 @@ func TestTheFirstRevertInAnOldFolderUndoesAnEditInPlace(t *testing.T) {
 	s.must(s.Swap(t.Context(), failed))
 	s.put(s.Path(), tree{"app.ini": "edited"})
 
-	s.SetAsideChanged(t.Context(), good, failed)
+	s.SetAsideChanged(t.Context(), good, failed, noSecrets)
 	s.must(s.SwapInRevert(t.Context(), good))
 	s.holds(old)
 }
