@@ -92,7 +92,10 @@ func (a *applier) testAfterApply(s *state) error {
 		return fmt.Errorf("the pushed file %s was changed during apply; "+
 			"push it under another name, and let apply change a copy", changed.Files())
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return a.folders.lasting.NoteApplied(s.Trying.checkout())
 }
 
 // setAsideChanged moves away what has changed at pushed paths during the failed attempt.
@@ -104,10 +107,16 @@ func (a *applier) setAsideChanged(s *state) {
 	describe := func(out *journal.Recorder) (files.Outcome, error) {
 		var outcome files.Outcome
 		for _, file := range moved {
-			outcome.Discarded = append(outcome.Discarded, file.From)
 			fmt.Fprintf(out, "%s had changed, and is now %s\n", file.From, file.To)
+			if file.Lasts {
+				outcome.SetAside = append(outcome.SetAside, file.To)
+			} else {
+				outcome.Discarded = append(outcome.Discarded, file.From)
+			}
 		}
-		fmt.Fprintf(out, "The machine keeps such files of its last %d reverts that had any.\n", checkout.KeptFailures)
+		if len(outcome.Discarded) > 0 {
+			fmt.Fprintf(out, "The machine keeps such files of its last %d reverts with any.\n", checkout.KeptFailures)
+		}
 		return outcome, nil
 	}
 	outcome, output, _ := a.recordFiles(s, messages.StepPreviousFiles, describe)

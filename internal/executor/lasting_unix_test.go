@@ -5,6 +5,7 @@ package executor_test
 // Package checkout tests the swap. This file tests when it happens.
 
 import (
+	"context"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,7 +14,9 @@ import (
 	"testing"
 
 	"pace-node/internal/executor"
+	"pace-node/internal/executor/checkout"
 	"pace-node/internal/format/messages"
+	"pace-node/internal/format/signed"
 )
 
 func (m *machine) inFolder(name string) string {
@@ -70,6 +73,31 @@ func TestAnEditFailsItsOwnPushAndDoesNotBlockTheFix(t *testing.T) {
 		}
 		m.applies(m.key.Bundle(t, fleet, 2, files{"apply": m.script("fixed"), "app.ini": "pushed"}))
 		m.folderHas("app.ini", "pushed")
+	}
+}
+
+// failsAfterWriting fails the check of a first push, after a service has written to the pushed file shop.db.
+// It returns what was set aside.
+func (m *machine) failsAfterWriting(content string) string {
+	m.t.Helper()
+	shop := files{"apply": m.script("apply"), "check": m.script("check", "false"), "shop.db": ""}
+	check(m.t, m.start(m.key.PushWith(m.t, signed.Header{Fleet: fleet, Serial: 1, CheckTimeout: 1}, shop).File))
+	serviceWrites := func(context.Context, uint8) error {
+		return os.WriteFile(m.inFolder("shop.db"), []byte(content), 0o600)
+	}
+	return m.ends(serviceWrites, messages.Failed, 0).SideEffects.SetAside
+}
+
+func TestWhatChangesAfterApplyOutlastsLaterFailures(t *testing.T) {
+	m := newMachine(t, "")
+	place := m.failsAfterWriting("orders")
+
+	for serial := range int64(checkout.KeptFailures) {
+		edits := files{"apply": m.script("edits", "echo edit >shop.db"), "shop.db": ""}
+		m.failsTo(0, m.key.Bundle(t, fleet, 2+serial, edits))
+	}
+	if got, err := os.ReadFile(place); string(got) != "orders" {
+		t.Errorf("the named file %q has %q, %v", place, got, err)
 	}
 }
 

@@ -12,21 +12,36 @@ import (
 	"slices"
 	"strconv"
 
+	"pace-node/internal/system/durable"
 	"pace-node/internal/util/redact"
 )
 
 const (
 	// changedFile, in the folder of an attempt, lists the last good bundle's paths that had changed before it.
 	changedFile = "changed.json"
+	// applyingFile is in the folder of an attempt until its apply has ended, and has left the pushed files alone.
+	applyingFile = "applying"
 
-	// failedDir, in Folder.Dir, has a numbered folder for each attempt whose changes were moved away.
+	// failedDir, in Folder.Dir, has a numbered folder for each attempt whose changes during apply were moved away.
 	failedDir = setAsideDir + "/failed"
 	// KeptFailures is how many of those folders stay. Otherwise a push that fails every day would fill the disk.
 	KeptFailures = 5
 )
 
 // Moved is a file or folder that has left the lasting folder.
-type Moved struct{ From, To string }
+type Moved struct {
+	From, To string
+	Lasts    bool // only a person deletes it
+}
+
+// NoteApplied records that the apply of b has left the pushed files alone. A later change may be a service's data.
+func (f Folder) NoteApplied(b Bundle) error {
+	path := filepath.Join(f.attemptDir(b.Attempt), applyingFile)
+	if !exists(path) { // apply has run before, or the bundle has no scripts.
+		return nil
+	}
+	return durable.Remove(path)
+}
 
 // NoteChanged records, before the attempt of next begins, which paths of good hold something foreign.
 // A push may drop a database that a service has changed. That database must stay in use if the push fails.
@@ -74,7 +89,7 @@ func (f Folder) inTheWay(ctx context.Context, b Bundle, except list) ([]string, 
 
 // SetAsideChanged moves away what has changed during the attempt of failed, at its own paths and at those of good.
 // good may be empty. A file that cannot be moved stays, and the next attempt names it.
-func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle, secrets *redact.Finder) (moved []Moved) {
+func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle, secrets *redact.Finder) []Moved {
 	if !f.Has(failed) { // No script has run, or this is done already.
 		return nil
 	}
@@ -88,20 +103,37 @@ func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle, secret
 		return nil
 	}
 
+	if exists(filepath.Join(f.attemptDir(failed.Attempt), applyingFile)) {
+		return f.moveToFailed(names, secrets)
+	}
+
+	place := f.newSetAside()
+	return f.moveAll(names, func(name string) Moved { return Moved{To: filepath.Join(place, name), Lasts: true} })
+}
+
+// moveAll moves each of names to where destination says, and returns those that have moved.
+func (f Folder) moveAll(names []string, destination func(name string) Moved) (moved []Moved) {
+	f.LargeFiles.Relink(func() {
+		for _, name := range names {
+			m := destination(name)
+			m.From = filepath.Join(f.Path(), name)
+			if f.move(m.From, m.To) == nil {
+				moved = append(moved, m)
+			}
+		}
+	})
+	return moved
+}
+
+// moveToFailed moves names to a new folder in failedDir, and deletes the oldest ones.
+func (f Folder) moveToFailed(names []string, secrets *redact.Finder) []Moved {
 	below := map[string]string{}
 	for _, name := range names {
 		below[name] = f.secretFolders(name, secrets)
 	}
 	kept := f.keptFailures()
 	place := f.failurePath(slices.Max(append(kept, 0)) + 1)
-	f.LargeFiles.Relink(func() {
-		for _, name := range names {
-			m := Moved{From: filepath.Join(f.Path(), name), To: filepath.Join(place, below[name], name)}
-			if f.move(m.From, m.To) == nil {
-				moved = append(moved, m)
-			}
-		}
-	})
+	moved := f.moveAll(names, func(name string) Moved { return Moved{To: filepath.Join(place, below[name], name)} })
 	if len(moved) == 0 {
 		f.LargeFiles.RemoveAll(place)
 		return nil

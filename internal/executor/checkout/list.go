@@ -111,6 +111,9 @@ func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
 	if err != nil {
 		return err
 	}
+	if err := os.WriteFile(filepath.Join(f.attemptDir(attempt), applyingFile), nil, 0o600); err != nil {
+		return err
+	}
 	return l.write(filepath.Join(f.attemptDir(attempt), listFile))
 }
 

@@ -81,13 +81,18 @@ func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 
 // setAside moves a folder to where only a person deletes it. It returns that place, or nil.
 func (f Folder) setAside(folder string) (places []string) {
-	parent := filepath.Join(f.Dir, setAsideDir, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8])
+	parent := f.newSetAside()
 	place := filepath.Join(parent, filepath.Base(folder))
 	if f.move(folder, place) != nil {
 		_ = os.Remove(parent)
 		return nil
 	}
 	return []string{place}
+}
+
+// newSetAside returns the path for a new folder that only a person deletes.
+func (f Folder) newSetAside() string {
+	return filepath.Join(f.Dir, setAsideDir, time.Now().UTC().Format("20060102-150405-")+rand.Text()[:8])
 }
 
 // SetAside returns the places of all that was set aside in dir, which is Folder.Dir.
