@@ -215,3 +215,17 @@ func TestCopiesInScratchAndSetAsideGoWithTheirSecret(t *testing.T) {
 		}
 	}
 }
+
+func TestDataThatWasSetAsideWithASecretIsNamed(t *testing.T) {
+	s := newServer(t)
+	place := s.failsAfterWriting("orders swordfish")
+	check(t, os.WriteFile(filepath.Join(filepath.Dir(place), "shop.ini"), []byte("no secret"), 0o600))
+	s.request.Secrets.Signed = []string{signSecret(t, s.key, fleet, "password", 1, "swordfish")}
+	s.applies(s.bundle(2, "with"))
+
+	s.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}}
+	s.applies(s.bundle(3, "without"))
+	s.hasRemains("orders swordfish")
+	check(t, os.Remove(place))
+	s.hasRemains()
+}

@@ -131,7 +131,7 @@ func (m Machine) asideFolders() (folders []string) {
 			folders = append(folders, place.Path)
 		}
 	}
-	return folders
+	return append(folders, filepath.Join(m.Dir, setAsideDir))
 }
 
 // mayHold reports whether a file of root's has the finder's secret, or could not be searched.
@@ -197,9 +197,15 @@ func (m Machine) remainLocator(ctx context.Context) (func(remain) []string, erro
 		isEdited[file.Path] = file.Edited
 	}
 	kept := m.keptFiles()
+	ofBundles := filepath.Join(m.Dir, setAsideDir)
 
 	return func(r remain) []string {
-		places := slicesx.Filter(kept, func(path string) bool { return r.isKeptAs(path, m.Tree.Locate(r.Path)) })
+		places := slicesx.Filter(kept, func(path string) bool {
+			if strings.HasPrefix(path, ofBundles) { // Such a file keeps its name, and was never placed.
+				return path == r.Path
+			}
+			return r.isKeptAs(path, m.Tree.Locate(r.Path))
+		})
 		if r.SHA256 == "" {
 			return places
 		}
