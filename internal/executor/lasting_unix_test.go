@@ -137,6 +137,29 @@ func TestEachAttemptHasItsOwnScratchFolder(t *testing.T) {
 	}
 }
 
+// The scripts in testdata are those of commit 1a19f71e9. Here they are only pushed, because they change the system.
+func TestUndoOfAnOldExampleFindsOnlyTheNoteOfItsOwnAttempt(t *testing.T) {
+	for script, note := range map[string]string{"kernel-undo": "added", "upgrade-undo": "previous.tar"} {
+		old, err := os.ReadFile(filepath.Join("testdata", script))
+		check(t, err)
+		m := newMachine(t, "")
+		push := func(serial int64, example string, lines ...string) []byte {
+			return m.key.Bundle(t, fleet, serial, files{"example/undo": example, "apply": m.script("apply", lines...),
+				"undo": m.script("undo-$(cat example/" + note + ")")})
+		}
+		leave := func(text string) string { return "test -e done || printf " + text + " >example/" + note }
+
+		m.applies(push(1, string(old), leave("one"), "touch done"))
+		m.failsTo(1, push(2, string(old), "false"))
+		m.ran("apply apply undo- apply")
+		m.failsTo(1, push(3, string(old), "printf three >example/"+note, "false"))
+		m.ran("apply undo-three apply")
+
+		m.applies(push(4, "another script, whose file may be data"))
+		m.folderHas("example/"+note, "three")
+	}
+}
+
 func TestABundleWithoutScriptsLeavesOnlyDataInTheFolder(t *testing.T) {
 	s := newServer(t)
 	s.folder["apply"] = s.script("apply", "printf mine >data")
