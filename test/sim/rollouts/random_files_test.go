@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pace-node/internal/format/messages"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/planner"
 )
 
@@ -115,7 +116,7 @@ func (s *scenario) checkDrift(h *host, state planner.State, drift string) {
 	const noticed = 2 * driftTime // A restart of the node begins the wait for its check again.
 
 	editedAt, wasEdited := s.edited[h]
-	if drift != "" && !wasEdited {
+	if drift != "" && !wasEdited && !s.mayOweCommand(h, drift) {
 		s.Fatalf("nobody has edited %s, but it is shown with the drift %q", h.Name, drift)
 	}
 	if state != planner.UpToDate || drift != "" || !wasEdited || time.Since(editedAt) < noticed {
@@ -124,6 +125,17 @@ func (s *scenario) checkDrift(h *host, state planner.State, drift string) {
 	if s.calmFor(noticed, h) && s.calmFor(noticed, s.voters...) && s.hasEditedFile(h) {
 		s.Fatalf("%s has an edited file, and is shown as up to date without drift", h.Name)
 	}
+}
+
+// mayOweCommand reports whether drift can name a file that went without its command. That happens if a label has moved
+// the host away from a push, and the command may no longer run there.
+func (s *scenario) mayOweCommand(h *host, drift string) (hasMoved bool) {
+	s.locked(func() {
+		r := s.record(h)
+		hadOtherEnv := func(t *trial) bool { return t.labels["env"] != r.last.labels["env"] }
+		hasMoved = slices.ContainsFunc(r.allTrials(), hadOtherEnv)
+	})
+	return hasMoved && strings.HasPrefix(drift, terms.UnlistedDrift)
 }
 
 // hasEditedFile reports whether a file that the host's bundle lists is still edited.

@@ -228,7 +228,7 @@ func TestPushNamesTheFilesThatStay(t *testing.T) {
 		s.pushFiles(0, s.listing(v1, motdEntry, "{from: text, to: "+path+"}"))
 		edited.edit(path, "edited")
 
-		_, result, _ := strings.Cut(s.pushFiles(0, s.listing(v1, motdEntry)), "4 of 4")
+		_, result, _ := strings.Cut(s.pushFiles(exitDeferred, s.listing(v1, motdEntry)), "4 of 4")
 		s.omits(s.wantLine(result, edited.Name, path), usual.Name, hadIt.Name, hadOther.Name)
 		s.omits(s.wantLine(result, hadIt.Name, path), usual.Name, edited.Name, hadOther.Name)
 		s.omits(s.wantLine(result, hadOther.Name, path, "original"), usual.Name, edited.Name)
@@ -258,7 +258,7 @@ func TestLabelAndSecretNameTheFilesThatTheyChange(t *testing.T) {
 	})
 }
 
-func TestChangeNamesTheFilesWhoseFormerCommandHasNotWorked(t *testing.T) {
+func TestLabelThatMovesAMachineRunsItsFormerCommand(t *testing.T) {
 	run(t, 1, 0, func(s *site) {
 		h := s.hosts[0]
 		staging := s.listing(v1, "{from: text, to: "+shopConf+", then: reload}")
@@ -267,14 +267,9 @@ func TestChangeNamesTheFilesWhoseFormerCommandHasNotWorked(t *testing.T) {
 		s.label(s.key, 0, h.Name, "env=staging")
 		s.pushFiles(0, staging, "--only=env=staging", "--yes")
 
-		// The command was signed for staging, so it must not run any more.
-		output := s.signs(0, "label", h.Name, "env=prod", "--yes")
-		s.wantLine(output, h.Name, shopConf, "command")
-		s.Contains(s.wantExit(s.pacectl(s.suggested(output, "output")...), 0), "reload")
-
-		// Control: here it runs.
-		s.signs(0, "label", h.Name, "env=staging", "--yes")
-		s.omits(s.pushFiles(0, s.listing(v1, motdEntry), "--only=env=staging", "--yes"), "command")
+		s.omits(s.signs(0, "label", h.Name, "env=prod", "--yes"), "command")
+		s.Contains(s.wantExit(s.pacectl("output", h.Name), 0), "reload")
+		s.Equal(s.status(h).Drift, "")
 	})
 }
 
