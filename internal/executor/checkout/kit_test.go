@@ -78,13 +78,6 @@ func (s *site) swap(files tree) Bundle {
 
 func (s *site) path(name string) string { return filepath.Join(s.Path(), name) }
 
-func (s *site) stat(name string) fs.FileInfo {
-	s.t.Helper()
-	info, err := os.Lstat(s.path(name))
-	s.must(err)
-	return info
-}
-
 func (s *site) holds(want tree) {
 	s.t.Helper()
 	s.holdsIn(s.Path(), want)

@@ -11,6 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+func (s *site) stat(name string) os.FileInfo {
+	s.t.Helper()
+	info, err := os.Lstat(s.path(name))
+	s.must(err)
+	return info
+}
+
 func TestLinksAndOddNamesArePushed(t *testing.T) {
 	s := newSite(t)
 	for _, files := range []tree{
