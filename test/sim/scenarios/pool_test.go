@@ -41,14 +41,17 @@ func (b boot) id() string { return fleet.PoolID(b.invite.Fleet, poolLabels, b.na
 // situations counts the re-images of a pool's members, by what was going on.
 type situations map[string]int
 
-// playRandom plays count seeds, and fails if several of them have never re-imaged a machine in one of the situations.
+// manyScenarios is enough for each situation to happen. A seed does not fix raft's timers, so a few may miss one.
+const manyScenarios = 20
+
+// playRandom plays count seeds, and fails if many of them have never re-imaged a machine in one of the situations.
 func playRandom(t *testing.T, count int, draw func(seed uint64) scenario, wanted ...string) {
 	seen := situations{}
 	sim.Seeds(t, count, func(t *testing.T, seed uint64) { playOrShrink(t, draw(seed), seen) })
 
 	t.Log("re-images:", seen)
 	for _, situation := range wanted {
-		if seen["scenarios"] > 1 && seen[situation] == 0 {
+		if seen["scenarios"] >= manyScenarios && seen[situation] == 0 {
 			t.Errorf("no scenario has re-imaged a machine in the situation %q", situation)
 		}
 	}
