@@ -205,6 +205,10 @@ func (h *host) exec(ctx context.Context, path string, env []string, out io.Write
 	takes := cmp.Or(h.applyTime, applyTime)
 	h.site.mu.Unlock()
 	finished := async.Sleep(ctx, takes)
+	if !h.Running() { // A leader's node takes seconds to stop after a power cut. No script may end meanwhile.
+		<-ctx.Done()
+		finished = false
+	}
 	h.site.mu.Lock()
 	if !finished {
 		return ctx.Err()
