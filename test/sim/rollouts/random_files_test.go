@@ -128,12 +128,12 @@ func (s *scenario) checkDrift(h *host, state planner.State, drift string) {
 }
 
 // mayOweCommand reports whether drift can name a file that went without its command. That happens if a label has moved
-// the host away from a push, and the command may no longer run there.
+// the host out of the limit of the key that has signed that command.
 func (s *scenario) mayOweCommand(h *host, drift string) (hasMoved bool) {
 	s.locked(func() {
 		r := s.record(h)
-		hadOtherEnv := func(t *trial) bool { return t.labels["env"] != r.last.labels["env"] }
-		hasMoved = slices.ContainsFunc(r.allTrials(), hadOtherEnv)
+		leftLimit := func(t *trial) bool { return t.labels["env"] != r.last.labels["env"] && t.limited }
+		hasMoved = slices.ContainsFunc(r.allTrials(), leftLimit)
 	})
 	return hasMoved && strings.HasPrefix(drift, terms.UnlistedDrift)
 }

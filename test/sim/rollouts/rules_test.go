@@ -17,6 +17,7 @@ import (
 	"pace-node/internal/fleet"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/format/signed"
+	"pace-node/internal/format/terms"
 	"pace-node/internal/machine/statedir"
 	"pace-node/internal/planner"
 )
@@ -139,8 +140,13 @@ func (s *scenario) watchScript(h *host, script string, c change) {
 func (s *scenario) checkSelectors(h *host, script string, t *trial) {
 	r := s.record(h)
 	selects := func(only fleet.Selector) bool { return only.Selects(&fleet.Member{ID: h.ID(), Labels: t.labels}) }
+	selectsNow := func(only fleet.Selector) bool {
+		return only.Selects(&fleet.Member{ID: h.ID(), Labels: s.storedLabels(h)})
+	}
 	for _, name := range append(slices.Collect(maps.Values(t.secrets)), t.bundle) {
-		if !slices.ContainsFunc(s.meantFor[name], selects) {
+		// The failed bundle's own command sees the labels of the files that the revert has put back.
+		isOfFailed := script == "then" && name == t.bundle && slices.ContainsFunc(s.meantFor[name], selectsNow)
+		if !isOfFailed && !slices.ContainsFunc(s.meantFor[name], selects) {
 			s.violate("%s on %s, with the labels %v, gets %s, which is for %v",
 				script, h.Name, t.labels, name, s.meantFor[name])
 		}
@@ -458,7 +464,7 @@ func (s *scenario) settle() {
 		status := leader.Fleet()
 		awaitsRepairs := s.noCommands
 		behind := func(m api.MemberStatus) bool {
-			return m.Configuration != planner.UpToDate || (awaitsRepairs && m.Drift != "")
+			return m.Configuration != planner.UpToDate || (awaitsRepairs && terms.IsRepairableDrift(m.Drift))
 		}
 		isMissing := func(h *host) bool { return !s.hasEntry(h) }
 		hasAll := len(status.Members) == len(s.hosts) && !slices.ContainsFunc(s.hosts, isMissing)
