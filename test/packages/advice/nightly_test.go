@@ -34,8 +34,8 @@ type trouble struct {
 
 const aptInstall = " apt-get -qy install FILE.deb"
 
-// siteRules is the advice for a site that allows only a proxy or port 443.
-var siteRules = []string{"--proxy=", "--listen-public=:443"}
+// siteRules is the advice for a site that allows only port 443.
+var siteRules = []string{"--listen-public=:443"}
 
 var troubles = []trouble{
 	// Installing.
@@ -184,7 +184,7 @@ var troubles = []trouble{
 		w.voter.Run("systemctl start pace-node")
 	}},
 	{name: "invite with a private address", routed: true, check: "invite-failed",
-		otherCases: []string{"On 172.31.0.1", "--proxy="}, arrange: func(w *world) {
+		otherCases: []string{"On 172.31.0.1"}, arrange: func(w *world) {
 			w.voter.Run("pace-node --install-service --advertise=172.31.0.1")
 			w.voter.Until("pacectl invite 2>&1 | grep 172.31.0.1")
 			w.install(w.pinned())
