@@ -84,7 +84,7 @@ func TestRunReachesAVoterThatCannotLearnTheNewLeader_Race(t *testing.T) {
 		first.HandOver(second.Machine)
 		s.wait(time.Minute)
 
-		s.wantNoAdviceToRecover(voter, "cannot write")
+		s.wantNoAdviceToRecover(voter, "could not write")
 		s.wantExit(s.pacectl("run", voter.Name, "--key="+s.key.File, "--", "remount"), 0)
 		voter.FixDisk()
 		s.until(patience, voter.LedBy(second.Machine))
