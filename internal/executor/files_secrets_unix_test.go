@@ -159,24 +159,37 @@ func TestSavedEditsGoWithTheirSecret(t *testing.T) {
 }
 
 func TestEditThatIsSavedAfterItsSecretHasGoneIsDeleted(t *testing.T) {
-	const edit = "swordfish # an edit"
-	for name, attempt := range map[string]func(*server){
-		"dropped":  func(s *server) { s.places() },
-		"replaced": func(s *server) { s.places("from: one, to: /etc/a") },
-		"reverted": func(s *server) { s.reverts(s.serial, "from: one, to: /etc/a") },
+	const edit, deletedCopy = "swordfish # an edit", "deleted the saved copy of /etc/a"
+	for name, attempt := range map[string]func(*server) executor.Status{
+		"dropped":  func(s *server) executor.Status { return s.places() },
+		"replaced": func(s *server) executor.Status { return s.places("from: one, to: /etc/a") },
+		"reverted": func(s *server) executor.Status { return s.reverts(s.serial, "from: one, to: /etc/a") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newServer(t)
 			s.places("from: secret.tmpl, to: /etc/a")
 			s.overwrite("/etc/a", edit)
 			s.request.Secrets = messages.SecretUpdate{Delete: []string{"password"}}
-			attempt(s)
+			output := attempt(s).Output
 			if contentsBelow(s.home.Dir + "/saved")[edit] {
 				t.Error("the saved edit has stayed")
+			}
+			if !strings.Contains(output, deletedCopy) {
+				t.Errorf("the output promises a copy that is gone: %q", output)
 			}
 			s.hasRemains()
 		})
 	}
+
+	t.Run("control", func(t *testing.T) {
+		s := newServer(t)
+		s.places("from: secret.tmpl, to: /etc/a")
+		s.overwrite("/etc/a", edit)
+		if output := s.places().Output; strings.Contains(output, deletedCopy) {
+			t.Errorf("got %q", output)
+		}
+		s.hasSaved(edit)
+	})
 }
 
 // hasRemains checks the contents of the files that the machine names for its deleted password, and returns them.

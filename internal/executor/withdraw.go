@@ -5,12 +5,14 @@ package executor
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
 
 	"pace-node/internal/executor/secrets"
 	"pace-node/internal/executor/workdir"
+	"pace-node/internal/files"
 	"pace-node/internal/format/messages"
 	"pace-node/internal/util/redact"
 )
@@ -63,7 +65,9 @@ func (a *applier) secretFinder(s *state) *redact.Finder {
 }
 
 // withdrawLateCopies follows the placing of files, which may have saved an edit with a withdrawn secret.
-func (a *applier) withdrawLateCopies(s *state) error {
+// out already names that copy, so it must also say that the copy is gone.
+func (a *applier) withdrawLateCopies(s *state, outcome files.Outcome, out io.Writer) error {
+	defer outcome.ReportDeletedCopies(out)
 	if err := a.folders.secretsOf(s.LastGood).DeleteLateCopies(a.home, s.Trying.Secrets); err != nil {
 		return fmt.Errorf("cannot delete the saved edits with a removed secret: %w", err)
 	}

@@ -7,7 +7,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -66,6 +69,16 @@ func DeleteCopiesWith(dir, secret string) error {
 		stays[m.copyPath(secretCopy(digest))] = !slices.Contains(secrets, secret)
 	}
 	return deleteSecretCopiesExcept(dir, stays)
+}
+
+// ReportDeletedCopies prints a line for each copy that was saved for this outcome, and has gone with its secret since.
+func (o Outcome) ReportDeletedCopies(out io.Writer) {
+	for _, path := range slices.Sorted(maps.Keys(o.secretCopies)) {
+		if _, err := os.Lstat(o.secretCopies[path]); errors.Is(err, fs.ErrNotExist) {
+			fmt.Fprintf(out, "deleted the saved copy of %s, because it may hold a secret that this machine "+
+				"no longer gets\n", path)
+		}
+	}
 }
 
 // hasUsed reports whether the template of a file may have used the named secret.
