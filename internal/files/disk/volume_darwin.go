@@ -3,6 +3,8 @@ package disk
 import (
 	"errors"
 	"os"
+	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,4 +21,19 @@ func checkVolume(file *os.File) error {
 			"place it on another volume, or run: sudo diskutil enableOwnership VOLUME")
 	}
 	return nil
+}
+
+// readMacACL returns the answer for checkMacACL.
+func readMacACL(file *os.File) ([]byte, error) {
+	request := unix.Attrlist{Bitmapcount: unix.ATTR_BIT_MAP_COUNT, Commonattr: unix.ATTR_CMN_EXTENDED_SECURITY}
+	answer := make([]byte, 4096) // An ACL has at most 128 entries of 24 bytes.
+	_, _, errno := syscall.Syscall6(syscall.SYS_FGETATTRLIST, file.Fd(),
+		uintptr(unsafe.Pointer(&request)), uintptr(unsafe.Pointer(&answer[0])), uintptr(len(answer)), 0, 0)
+	switch errno {
+	case 0:
+		return answer, nil
+	case syscall.EINVAL, syscall.ENOTSUP: // The volume has no ACLs.
+		return nil, nil
+	}
+	return nil, errno
 }
