@@ -172,13 +172,14 @@ func (s *Source) wakeWithin(delay time.Duration) {
 
 // encode fills in what learners get of a command that has turned previous into view.
 func (e *entry) encode(command []byte, previous, view *fleet.View, result fleet.Result) {
-	e.learner, e.record = view.LearnerRecord(previous, command)
-	if e.learner != "" {
-		return
-	}
-
 	// public is the command without the parts that are only for voters, or an empty command if learners get nothing.
 	public, subject := fleet.ForLearners(command)
+	if subject == "" { // A command for one learner is the most frequent one, and never has a record.
+		if e.learner, e.record = view.LearnerRecord(previous, command); e.learner != "" {
+			return
+		}
+	}
+
 	push := wire.CommandPush{Epoch: view.Epoch(), Prev: previous.Revision(), Revision: e.revision, Bytes: command}
 	if subject != "" {
 		e.subject = subject
