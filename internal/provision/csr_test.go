@@ -32,6 +32,18 @@ func newCSR(id string, template x509.CertificateRequest) wire.CSRAnswer {
 	}
 }
 
+func TestAValidCSRDoesNotCoverAnother(t *testing.T) {
+	var s Service
+	honest := newCSR("a", x509.CertificateRequest{})
+	greedy := newCSR("a", x509.CertificateRequest{DNSNames: []string{"b"}})
+	for range 2 {
+		equal(t, s.checkRequest(honest, "a"), nil)
+		equal(t, s.checkRequest(honest, "b") != nil, true)
+		equal(t, s.checkRequest(greedy, "a") != nil, true)
+		equal(t, s.checkRequest(wire.CSRAnswer{CSR: honest.CSR, PublicKey: greedy.PublicKey}, "a") != nil, true)
+	}
+}
+
 func TestCSRAsksOnlyForTheMachinesID(t *testing.T) {
 	honest := newCSR("a", x509.CertificateRequest{})
 	equal(t, checkCSR(honest, "a", nil), nil)

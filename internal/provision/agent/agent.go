@@ -331,7 +331,9 @@ func (a *Agent) install(ctx context.Context, next manifest, files []file) error 
 	a.mu.Unlock()
 
 	err := a.store.install(ctx, next, files)
-	if err == nil {
+	if err != nil {
+		a.request = signedRequest{} // The next request must first find out which key is installed.
+	} else if next.has(keyFile) {
 		a.store.dropRequestKey() // If the key of the certificate request is now installed, delete its spare copy.
 	}
 

@@ -93,16 +93,16 @@ type signedRequest struct {
 // The caller holds a.disk.
 func (a *Agent) certificateRequest() (wire.CSRAnswer, error) {
 	id := a.node.ID()
+	// install deletes a key that has got its certificate, so a key that is still there has none.
+	if a.request.id == id && a.request.keyDigest == hash([]byte(a.store.readKey(requestKeyFile))) {
+		return a.request.CSRAnswer, nil
+	}
+
 	if err := a.store.prepare(); err != nil {
 		return wire.CSRAnswer{}, err
 	}
-	a.store.dropRequestKey() // A key that already has its certificate must not serve a new request.
-
-	text := a.store.readKey(requestKeyFile)
-	if a.request.id == id && a.request.keyDigest == hash([]byte(text)) {
-		return a.request.CSRAnswer, nil
-	}
-	key, text, err := a.store.requestKey(text)
+	a.store.dropRequestKey() // After a crash, the key may already have its certificate.
+	key, text, err := a.store.requestKey(a.store.readKey(requestKeyFile))
 	if err != nil {
 		return wire.CSRAnswer{}, err
 	}
