@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"pace-node/test/lab"
 )
 
@@ -148,6 +150,34 @@ var smallPush = measurement{
 					leader.Run("push", site, "--key="+key, "--soak=0")
 					leader.AwaitFleet("has rolled out the bundle", lab.Fleet.AllHaveBundle)
 				})
+			})
+		}
+	},
+}
+
+// pushOfManyFiles pushes a script and 5,000 new files of 1.4 kB to five machines. Two checkouts take turns.
+var pushOfManyFiles = measurement{
+	rows:       []row{{"push-5000-time", seconds, 0}},
+	rounds:     1,
+	sideBySide: true,
+	measure: func(r *run) {
+		var leader *lab.Node
+		var key string
+		inTurn(func() { leader, key = r.trustingFleet(r.size(5, 2)) })
+		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last push.
+		site := lab.TempDir(r)
+		lab.Script(r, site+"/apply", "test -s 0/0.conf")
+
+		for push := range r.size(3, 1) {
+			inTurn(func() {
+				for file := range r.size(5000, 50) {
+					line := fmt.Sprintf("setting-%d = %d\n", file, push)
+					folder := fmt.Sprint(site, "/", file/100)
+					lab.Check(r, os.MkdirAll(folder, 0o755))
+					lab.BundleFile(r, fmt.Sprint(folder, "/", file, ".conf"), strings.Repeat(line, 80))
+				}
+				unix.Sync()
+				r.time("push-5000-time", func() { leader.Run("push", site, "--key="+key, "--soak=0") })
 			})
 		}
 	},

@@ -63,7 +63,7 @@ func measurements() []measurement {
 		largeChange, failover, idle, watchTraffic, thinLink,
 		isolatedSite, idleTraffic, offline, idleWithFiles, // in the background
 		largeSite, fastLink, starting, joining, powerOn(30), powerOn(100),
-		smallPush, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50), rendering,
+		smallPush, pushOfManyFiles, rollout, smallChange, listedFiles(50, 5), listedFiles(1000, 50), rendering,
 		largeCosts, rollbackTraffic, lineBesideSmallFiles, joinCosts, backupCosts,
 		pushAgainstClush, runAgainstSSH, loginAgainstJump, runOnMany,
 		crowd(100), crowd(400), crowd(1000), learners(1000), learners(5000), learners(10000), commands,

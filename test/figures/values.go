@@ -100,10 +100,11 @@ func (r *run) startValueFleet(source string) (f *clushFleet, give func(value str
 	count, dir := r.size(50, 3), lab.TempDir(r)
 	if source == "helper" {
 		// The name is the last one in the input that is not inside a string.
-		script := `read -r input; read -r value <` + dir + `/value; name=${input##*'"name":"'}` + "\n" +
-			`echo "{\"configuration\":{\"greeting\":\"$value ${name%%'"'*}\"}}"`
+		// A shell would read the input byte by byte, which costs as much as the leader's work for that machine.
+		script := `{ getline value <"` + dir + `/value"; sub(/.*"name":"/, ""); sub(/".*/, "")` + "\n" +
+			`print "{\"configuration\":{\"greeting\":\"" value " " $0 "\"}}" }`
 		lab.WriteFile(r, dir+"/value", "none\n")
-		f = r.startClushFleet(count, "--provision-helper="+lab.Script(r, dir+"/helper", script))
+		f = r.startClushFleet(count, "--provision-helper=awk -f "+lab.WriteFile(r, dir+"/helper.awk", script))
 		return f, func(value string) {
 			lab.WriteFile(r, dir+"/value", value+"\n")
 			f.pacectl("apply", "--all")
