@@ -54,8 +54,8 @@ func (l *LabelSigner) Sign(
 	}
 
 	if !requirements.Required && l.KeyFile == "" {
-		s.UI.Note("this fleet has no signing key, so the labels are not signed. A helper would see them. " +
-			"Before a first push, run: " + suggest.SignLabels)
+		s.UI.Note("this fleet has no signing key, so the labels are not signed. " +
+			"Bundles see only signed labels, so before a first push, run: " + suggest.SignLabels)
 		for _, change := range changes {
 			requests = append(requests, api.LabelRequest{Unsigned: change.LabelEdit})
 		}
