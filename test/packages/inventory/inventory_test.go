@@ -37,7 +37,8 @@ func deliverFirstInventory(t *testing.T) *kit.Reader {
 	r.Follow(page, "git add")
 
 	r.Birch.StartShop()
-	r.Follow(page, "--watch")
+	r.Birch.Write("/etc/systemd/system/shop-values.service", kit.Block(t, page, "ExecStart="))
+	r.Type(r.Birch, "sudo systemctl enable --now shop-values").Exits(0)
 	r.Birch.ShopServes("threads", "16")
 
 	r.Cedar.StartShop()
