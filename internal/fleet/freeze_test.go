@@ -19,6 +19,7 @@ import (
 const (
 	randomHistories = 40
 	helperHistories = 30
+	poolHistories   = 30
 	randomSteps     = 100
 	randomMachines  = 5
 )
@@ -43,6 +44,10 @@ func recordRules(t *testing.T) frozenRules {
 	}
 	for i := range helperHistories {
 		r.history(fmt.Sprint("history of helpers ", i), r.playHelpers)
+	}
+
+	for i := range poolHistories {
+		r.history(fmt.Sprint("history of pools and rows ", i), r.playPools)
 	}
 
 	r.fill("invites", MaxInvites, func(n int) Command { return invite(n, 1) })
@@ -297,6 +302,16 @@ func (r *recorder) playHelpers() {
 			SetHelper{Helper: copyOf, Chosen: maybe(), Differs: maybe(), Accept: rarely()},
 			pick[Payload](r, SetHelper{Helper: vacant}, SetHelper{Helper: copyOf, Chosen: true}),
 		), by, r.now))
+	}
+}
+
+// playPools re-images machines and changes rows, between the steps of a rollout.
+func (r *recorder) playPools() {
+	isOlder := func(c Command) bool { return c.since() < min(poolFormat, inventoryFormat) }
+	for range randomSteps {
+		r.now++
+		examples := slices.DeleteFunc(commandsFor(r.random.IntN(randomMachines), r.random.IntN(5), 0), isOlder)
+		r.commit(NewCommand(pick(r, pick(r, examples...).Payload, r.randomPayload()), by, r.now))
 	}
 }
 

@@ -52,6 +52,9 @@ func checkFolder(t *testing.T, folder string) {
 	check("bundle", thawed.checkBundle)
 	check("invite", thawed.checkInvite)
 	check("workstation", thawed.checkWorkstation)
+	if hasPool(folder) {
+		check("pool", thawed.checkPool)
+	}
 }
 
 func thaw(base *sim.Sim, folder string) thawed {
@@ -187,6 +190,9 @@ func (s thawed) checkBackup() {
 		s.stillShows(today[name], s.Documents[name])
 	}
 	s.Equal(s.voter.Written(), 9)
+	if hasPool(s.folder) {
+		s.confirmRows()
+	}
 
 	// A new machine gets the bundle and the secret, which only the backup can have brought.
 	newcomer := s.voter.Enroll(s.trust(s.add().Start()))

@@ -74,6 +74,7 @@ func (s *site) freeze() {
 	s.Seed = 1 // The checks use 0, so their new machines get other keys.
 	s.buildSnapshot()
 	chain := s.buildLog()
+	s.buildPool(chain)
 	s.writeInvite(chain)
 	s.writeBackup()
 

@@ -9,6 +9,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"encoding/pem"
+	"maps"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -45,6 +46,7 @@ func answer(_ context.Context, command process.Command) (process.Result, error) 
 	}
 
 	answer := helper.Answer{Configuration: map[string]string{"name": input.Pace.Name}}
+	maps.Copy(answer.Configuration, input.Pace.Row)
 	answer.Pace.Files = map[string]wire.WorkFile{"motd": {Text: "hello\n"}}
 	var err error
 	answer.Certificate, answer.CA, err = certify(input)

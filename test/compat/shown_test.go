@@ -37,6 +37,7 @@ func (s *site) documents() map[string]any {
 		"secrets": sim.Ask(s.voter, api.ListSecrets, api.None{}),
 		"signers": sim.Ask(s.voter, api.GetSigners, api.None{}),
 		"helper":  sim.Ask(s.voter, api.GetHelper, api.None{}),
+		"rows":    sim.Ask(s.voter, api.GetRows, api.RowsQuery{}),
 		"metrics": metrics,
 		"learner": s.learnersOwn(),
 	})
