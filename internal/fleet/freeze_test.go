@@ -235,8 +235,15 @@ func variablesIn(path string, part reflect.Value, replace func(reflect.Value) Co
 		add(1<<60, func(size int64) any { return size })
 	case kind == reflect.String:
 		add(MaxAuditText+1, textOfSize)
-	case kind == reflect.Map:
+	case kind == reflect.Map && part.Type().Elem().Kind() == reflect.String:
 		add(100, labelsOfSize)
+	case kind == reflect.Map && part.Len() == 1: // With more entries, their order would be random.
+		key := part.MapKeys()[0]
+		all = variablesIn(path+"/0", part.MapIndex(key), func(changed reflect.Value) Command {
+			whole := reflect.MakeMap(part.Type())
+			whole.SetMapIndex(key, changed)
+			return replace(whole)
+		})
 	case kind == reflect.Slice && part.Len() > 0:
 		add(400, func(size int64) any { return repeat(part.Index(0), size).Interface() })
 		replaceElement := func(element reflect.Value) Command { return replace(repeat(element, 1)) }
