@@ -23,6 +23,9 @@ const (
 	CopyWait = 2 * time.Second
 	// passGap is the least time between two passes. Many changes of the fleet's state then cause only one pass.
 	passGap = 250 * time.Millisecond
+	// A pass looks at every machine. So while the state keeps changing, a large fleet waits one passGap for each
+	// machinesPerGap. Otherwise a command for all machines would cause more passes, and each of them would cost more.
+	machinesPerGap = 1000
 	// idlePassGap is the time between two passes while nothing is missing. Such a pass deletes abandoned uploads.
 	idlePassGap = time.Hour
 )
@@ -193,7 +196,7 @@ func (s *Store) Loop(ctx context.Context) {
 			s.MarkUnverified() // This finds damaged pieces while other voters still have good copies.
 		}
 		next := time.After(s.pass())
-		if !async.Sleep(ctx, passGap) {
+		if !s.pause(ctx) {
 			return
 		}
 
@@ -203,6 +206,19 @@ func (s *Store) Loop(ctx context.Context) {
 		case <-s.Damaged:
 		case <-ctx.Done():
 			return
+		}
+	}
+}
+
+// pause sleeps between two passes. It returns false if ctx has ended.
+func (s *Store) pause(ctx context.Context) bool {
+	for gaps := 1; ; gaps++ {
+		before := s.node.View()
+		if !async.Sleep(ctx, passGap) {
+			return false
+		}
+		if v := s.node.View(); v == nil || v == before || v.Len() < (gaps+1)*machinesPerGap {
+			return true
 		}
 	}
 }
