@@ -22,6 +22,7 @@ func growthOfFleets() []growth {
 	return []growth{
 		growthOfMachines(), growthOfNodes(), growthOfQueue(), growthOfSecrets(), growthOfPushes(), growthOfLabels(),
 		growthOfSigners(), growthOfInvites(), growthOfLog(), growthOfRows(), growthOfColumns(),
+		growthOfFirstRows(),
 	}
 }
 

@@ -21,6 +21,7 @@ type hostsFile struct {
 	edits     int    // is in one value of the last row
 	relabels  int    // is in the label of the last row
 	ownLabels bool   // each row has its name as its label
+	tiers     int    // if not 0, the rows share that many labels
 	tail      string // follows the rows
 }
 
@@ -35,6 +36,9 @@ func (h *hostsFile) write(f *fleetMeter) {
 		edits, tier := 0, ""
 		if i == len(h.names)-1 {
 			edits, tier = h.edits, fmt.Sprint("t", h.relabels)
+		}
+		if h.tiers > 0 {
+			tier = fmt.Sprint("t", i%h.tiers)
 		}
 		if h.ownLabels {
 			tier = name
@@ -89,6 +93,28 @@ func growthOfRows() growth {
 
 func growthOfColumns() growth {
 	return inventoryGrowth("columns", 30, func(size int) (int, int) { return 200, size })
+}
+
+// growthOfFirstRows measures a first inventory with labels, in a fleet that has a bundle, and what shows it.
+// The leader plans while the batches arrive. That cost shows only if they take seconds, so the sizes are large.
+func growthOfFirstRows() growth {
+	prepare := func(f *fleetMeter, size int) {
+		f.addRecords(size)
+		f.editRecords("-succeed")
+		f.send("rollout pause")
+		file := hostsFile{names: madeup.Words("pc-%d", size), columns: usualColumns, tiers: 10}
+		file.write(f)
+		f.words["ID"] = f.id("pc-0")
+	}
+	return fleetGrowth("rows-bundle", 1000, prepare,
+		once("first", storeHosts, 1, 75),
+		reads("list", "inventory"),
+		reads("status", "status"),
+		reads("queue", "queue --all"),
+		signIn, pageState,
+		reads("page-list", "/api/machines?first=30&labels"),
+		reads("page-machine", "/api/machine?id= ID"),
+	)
 }
 
 // rowFleet is a fleet of whole nodes that all have a row.
