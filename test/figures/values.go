@@ -75,6 +75,7 @@ func valueAgainstClush(source string) measurement {
 	name := "values-50-" + source
 	rows := clushRows(name)
 	rows[len(rows)-1].goal = 0.25
+	rows = append(rows, row{name + "-voter", seconds, 0}, row{name + "-voter-ratio", ofClushTime, 0.25})
 
 	return measurement{rows: rows, rounds: 1, sideBySide: true, measure: func(r *run) {
 		if source == "inventory" && !r.has("internal/cli/inventory") {
@@ -82,21 +83,24 @@ func valueAgainstClush(source string) measurement {
 			return
 		}
 		var f *clushFleet
-		var give func(value string)
+		var change valueChange
 		inTurn(func() {
-			f, give = r.startValueFleet(source)
-			give("first") // A machine's first values have one-time costs.
+			f, change = r.startValueFleet(source)
+			f.pacectl(change("first")...) // A machine's first values have one-time costs.
 		})
 		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last round.
 
 		for round := range r.size(9, 1) {
-			inTurn(func() { f.compareValue(name, fmt.Sprint("v", round), give) })
+			inTurn(func() { f.compareValue(name, fmt.Sprint("v", round), change) })
 		}
 	}}
 }
 
-// startValueFleet also returns a function that gives each machine the greeting "VALUE NAME", and waits for that.
-func (r *run) startValueFleet(source string) (f *clushFleet, give func(value string)) {
+// valueChange edits a file, so that each machine should have the greeting "VALUE NAME".
+// It returns the arguments with which pacectl delivers that.
+type valueChange func(value string) (args []string)
+
+func (r *run) startValueFleet(source string) (f *clushFleet, _ valueChange) {
 	count, dir := r.size(50, 3), lab.TempDir(r)
 	if source == "helper" {
 		// The name is the last one in the input that is not inside a string.
@@ -105,34 +109,43 @@ func (r *run) startValueFleet(source string) (f *clushFleet, give func(value str
 			`print "{\"configuration\":{\"greeting\":\"" value " " $0 "\"}}" }`
 		lab.WriteFile(r, dir+"/value", "none\n")
 		f = r.startClushFleet(count, "--provision-helper=awk -f "+lab.WriteFile(r, dir+"/helper.awk", script))
-		return f, func(value string) {
+		return f, func(value string) []string {
 			lab.WriteFile(r, dir+"/value", value+"\n")
-			f.pacectl("apply", "--all")
+			return []string{"apply", "--all"}
 		}
 	}
 
 	f = r.startClushFleet(count)
-	return f, func(value string) {
+	return f, func(value string) []string {
 		var text strings.Builder
 		text.WriteString("name,greeting\n")
 		for _, n := range f.nodes {
 			fmt.Fprintf(&text, "%s,%s %[1]s\n", n.Name, value)
 		}
-		f.pacectl("inventory", lab.WriteFile(r, dir+"/hosts.csv", text.String()), "--key="+f.key, "--yes")
+		return []string{"inventory", lab.WriteFile(r, dir+"/hosts.csv", text.String()), "--key=" + f.key, "--yes"}
 	}
 }
 
-// compareValue gives the machines a value with both tools. Both tools log in over ssh.
-func (f *clushFleet) compareValue(name, value string, give func(value string)) {
+// compareValue gives the machines new values with pacectl over ssh, with clush, and with pacectl on the voter.
+func (f *clushFleet) compareValue(name, value string, change valueChange) {
 	before := f.settle()
-	f.time(name+"-pacectl", func() { give(value) })
+	f.time(name+"-pacectl", func() { f.pacectl(change(value)...) })
+	f.checkGreetings(value)
+	f.add(name+"-cpu", float64(f.settle()-before))
+
+	f.time(name+"-clush", func() { f.clush("echo " + value + " $USER >greeting") })
+	f.add(name+"-ratio", f.last(name+"-pacectl")/f.last(name+"-clush"))
+
+	f.settle()
+	f.time(name+"-voter", func() { f.nodes[0].Run(change("other " + value)...) })
+	f.checkGreetings("other " + value)
+	f.add(name+"-voter-ratio", f.last(name+"-voter")/f.last(name+"-clush"))
+}
+
+func (f *clushFleet) checkGreetings(value string) {
 	for _, n := range f.nodes {
 		if got, want := n.Greeting(), value+" "+n.Name; got != want {
 			f.Fatalf("%s has the greeting %q, not %q", n.Name, got, want)
 		}
 	}
-	f.add(name+"-cpu", float64(f.settle()-before))
-
-	f.time(name+"-clush", func() { f.clush("echo " + value + " $USER >greeting") })
-	f.add(name+"-ratio", f.last(name+"-pacectl")/f.last(name+"-clush"))
 }
