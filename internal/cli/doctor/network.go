@@ -103,7 +103,7 @@ func checkNAT(d *diagnostics) findings {
 
 // adviseProxy returns a finding with the command that stores the proxy and its password.
 func adviseProxy(verdict, detail string) findings {
-	return found(verdict, detail+suggest.WithoutSudo(), suggest.SetProxy)
+	return found(verdict, detail+suggest.ShellForProxy(), suggest.SetProxy)
 }
 
 // checkProxy reports a proxy password that every account can read. Otherwise it names the HTTP proxy, if one is set.
