@@ -33,14 +33,14 @@ func newCSR(id string, template x509.CertificateRequest) wire.CSRAnswer {
 }
 
 func TestAValidCSRDoesNotCoverAnother(t *testing.T) {
-	var s Service
+	l := &leader{Service: &Service{}}
 	honest := newCSR("a", x509.CertificateRequest{})
 	greedy := newCSR("a", x509.CertificateRequest{DNSNames: []string{"b"}})
 	for range 2 {
-		equal(t, s.checkRequest(honest, "a"), nil)
-		equal(t, s.checkRequest(honest, "b") != nil, true)
-		equal(t, s.checkRequest(greedy, "a") != nil, true)
-		equal(t, s.checkRequest(wire.CSRAnswer{CSR: honest.CSR, PublicKey: greedy.PublicKey}, "a") != nil, true)
+		equal(t, l.checkRequest(honest, "a"), nil)
+		equal(t, l.checkRequest(honest, "b") != nil, true)
+		equal(t, l.checkRequest(greedy, "a") != nil, true)
+		equal(t, l.checkRequest(wire.CSRAnswer{CSR: honest.CSR, PublicKey: greedy.PublicKey}, "a") != nil, true)
 	}
 }
 

@@ -75,7 +75,7 @@ func (s *Service) RunHelper(ctx context.Context, r api.HelperRequest) (api.Helpe
 	if err := s.checkIsVoter(); err != nil {
 		return api.HelperReply{}, err
 	}
-	if err := s.checkRequest(r.CSR, r.ID); err != nil {
+	if err := checkCSR(r.CSR, r.ID, s.cfg.Options.Deny); err != nil {
 		return api.HelperReply{Error: "its certificate request cannot be used: " + err.Error()}, nil
 	}
 
