@@ -41,6 +41,7 @@ func (a *applier) removeUnusedFolders(s *state) {
 	sideEffects := s.Status.SideEffects
 	sideEffects.SetAside = appendPaths(sideEffects.SetAside, a.folders.lasting.RemoveExcept(a.ctx, inUse))
 	a.noteSideEffects(s, sideEffects)
+	a.folders.lasting.Lists.Forget()
 }
 
 // prepareFolder readies the lasting folder for a new attempt, and changes none of its files.

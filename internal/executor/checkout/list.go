@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"pace-node/internal/executor/largefiles"
@@ -76,8 +77,19 @@ type storedList struct {
 
 // readList returns an empty list if the file is missing.
 func readList(path string) (list, error) {
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return list{}, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
+	}
+	return decodeList(path, content)
+}
+
+func decodeList(path string, content []byte) (list, error) {
 	var stored storedList
-	if err := durable.ReadJSON(path, listFormat, &stored); err != nil {
+	if err := durable.DecodeJSON(content, listFormat, &stored); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}
 	l := list{}
@@ -90,6 +102,33 @@ func readList(path string) (list, error) {
 	}
 	return l, nil
 }
+
+// Lists keeps the lists that an attempt has read, because each of its steps reads them again.
+// The zero value is ready for use, and nil keeps nothing.
+type Lists struct {
+	known sync.Map // a list for each digest of a file
+}
+
+// read is readList. It always reads the file, and only skips decoding it again.
+func (c *Lists) read(path string) (list, error) {
+	content, err := os.ReadFile(path)
+	if c == nil || err != nil {
+		return readList(path)
+	}
+	digest := sha256.Sum256(content)
+	if known, isKnown := c.known.Load(digest); isKnown {
+		return maps.Clone(known.(list)), nil
+	}
+
+	l, err := decodeList(path, content)
+	if err == nil {
+		c.known.Store(digest, maps.Clone(l))
+	}
+	return l, err
+}
+
+// Forget frees the memory, once an attempt has ended.
+func (c *Lists) Forget() { c.known.Clear() }
 
 func (l list) write(path string) error {
 	stored := storedList{Entries: map[string]entry{}}
@@ -129,13 +168,30 @@ func describe(folder string, large []largefiles.File) (list, error) {
 	for _, file := range large {
 		l[file.Name] = entry{Mode: file.Mode, Large: &file}
 	}
+	var names []string
 	err := filepath.WalkDir(folder, func(path string, _ fs.DirEntry, err error) error {
 		name := filepath.ToSlash(strings.TrimPrefix(path, folder+string(filepath.Separator)))
-		if err == nil && path != folder && l[name].Large == nil {
-			l[name], err = describeFile(path)
+		if path != folder && l[name].Large == nil {
+			names = append(names, name)
 		}
 		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+
+	entries := make([]entry, len(names))
+	err = workdir.InBatches(names, func(first int, batch []string) (err error) {
+		for i, name := range batch {
+			if entries[first+i], err = describeFile(filepath.Join(folder, name)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	for i, name := range names {
+		l[name] = entries[i]
+	}
 	return l, err
 }
 
@@ -188,7 +244,7 @@ func (f Folder) sourceOf(b Bundle) (source, error) {
 		return s, err
 	}
 	var err error
-	s.list, err = readList(s.listPath)
+	s.list, err = f.Lists.read(s.listPath)
 	return s, err
 }
 

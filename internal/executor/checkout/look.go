@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"pace-node/internal/executor/largefiles"
+	"pace-node/internal/executor/workdir"
 	"pace-node/internal/system/durable"
 )
 
@@ -25,6 +26,8 @@ type view struct {
 	folder Folder
 	path   string // see Folder.Path
 	root   *os.Root
+	// onlyTests means that only plan.inTheWay is used. A file's mode and owner do not matter for that.
+	onlyTests bool
 
 	wanted    source
 	had       list                       // by the earlier lists
@@ -50,7 +53,7 @@ func (f Folder) openFor(ctx context.Context, wanted source) (v *view, err error)
 		had: list{}, versions: map[string][]entry{}, unwritten: f.LargeFiles.Unwritten(),
 	}
 	for _, listPath := range f.listPaths() {
-		l, _ := readList(listPath) // Without its list, a file does not count as pushed.
+		l, _ := f.Lists.read(listPath) // Without its list, a file does not count as pushed.
 		for name, e := range l {
 			v.had[name] = e
 			v.versions[strings.ToLower(name)] = append(v.versions[strings.ToLower(name)], e)
@@ -72,18 +75,21 @@ func (v *view) plan() (plan, error) {
 
 // planFor looks only at names, which must be sorted.
 func (v *view) planFor(names []string) (plan, error) {
-	isFolder := map[string]bool{}
-	var spots []spot
-	for _, name := range names {
-		s := spot{name: name}
-		if e, isWanted := v.wanted.list[name]; isWanted {
-			s.wanted = &e
+	spots := make([]spot, len(names))
+	_ = workdir.InBatches(names, func(first int, batch []string) error {
+		isFolder := map[string]bool{}
+		for i, name := range batch {
+			s := spot{name: name}
+			if e, isWanted := v.wanted.list[name]; isWanted {
+				s.wanted = &e
+			}
+			if info := v.lstat(name, isFolder); info != nil {
+				s.found = v.find(name, info, s.wanted)
+			}
+			spots[first+i] = s
 		}
-		if info := v.lstat(name, isFolder); info != nil {
-			s.found = v.find(name, info, s.wanted)
-		}
-		spots = append(spots, s)
-	}
+		return nil
+	})
 	return decide(spots), v.ctx.Err() // A large file that was not read to its end looks foreign.
 }
 
@@ -141,6 +147,9 @@ func (v *view) findFolder(name string, info fs.FileInfo, wanted *entry) finding 
 
 // findEqualFile is for a file with the wanted content. A script may have changed its mode or owner.
 func (v *view) findEqualFile(name string, info fs.FileInfo, wanted entry) finding {
+	if v.onlyTests {
+		return wantedFile
+	}
 	lasting, own := filepath.Join(v.path, name), filepath.Join(v.wanted.folder, name)
 	switch {
 	case !info.Mode().IsRegular() || isSameFile(info, own):
@@ -266,6 +275,7 @@ func (f Folder) Test(ctx context.Context, b Bundle) error {
 		return err
 	}
 	defer v.root.Close()
+	v.onlyTests = true
 	p, err := v.planFor(v.wanted.list.names())
 	if err != nil {
 		return err
