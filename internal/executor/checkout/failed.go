@@ -54,7 +54,7 @@ func (f Folder) NoteChanged(ctx context.Context, good, next Bundle) error {
 	for _, name := range inTheWay {
 		changed[name] = entry{}
 	}
-	return changed.write(filepath.Join(f.attemptDir(next.Attempt), changedFile))
+	return changed.writeUnsynced(filepath.Join(f.attemptDir(next.Attempt), changedFile))
 }
 
 // inTheWayOfOnly returns what is in the way of b, at the paths that other lacks.

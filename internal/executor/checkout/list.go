@@ -8,6 +8,7 @@ package checkout
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -130,12 +131,23 @@ func (c *Lists) read(path string) (list, error) {
 // Forget frees the memory, once an attempt has ended.
 func (c *Lists) Forget() { c.known.Clear() }
 
-func (l list) write(path string) error {
+func (l list) write(path string) error { return durable.WriteJSON(path, l.stored(), 0o600) }
+
+// writeUnsynced is for the folder of a new attempt, which is synced as a whole before the attempt begins.
+func (l list) writeUnsynced(path string) error {
+	content, err := json.Marshal(l.stored())
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, append(content, '\n'), 0o600)
+}
+
+func (l list) stored() storedList {
 	stored := storedList{Entries: map[string]entry{}}
 	for name, e := range l {
 		stored.Entries[strconv.Quote(name)] = e
 	}
-	return durable.WriteJSON(path, stored, 0o600)
+	return stored
 }
 
 // WriteEmptyList says that the bundle of an attempt puts nothing into the lasting folder.
@@ -153,7 +165,7 @@ func (f Folder) WriteList(attempt int64, large []largefiles.File) error {
 	if err := os.WriteFile(filepath.Join(f.attemptDir(attempt), applyingFile), nil, 0o600); err != nil {
 		return err
 	}
-	return l.write(filepath.Join(f.attemptDir(attempt), listFile))
+	return l.writeUnsynced(filepath.Join(f.attemptDir(attempt), listFile))
 }
 
 // HasList reports whether an attempt's bundle folder is only a copy.
@@ -271,7 +283,7 @@ func (f Folder) listPaths() (paths []string) {
 func (f Folder) begin(b Bundle, listPath string) error {
 	for _, path := range f.listPaths() {
 		if stem, isDone := strings.CutSuffix(path, done); isDone {
-			if err := durable.Rename(path, stem+begun); err != nil {
+			if err := durable.Replace(path, stem+begun); err != nil { // The folder is synced below.
 				return err
 			}
 		}
