@@ -155,31 +155,37 @@ var smallPush = measurement{
 	},
 }
 
-// pushOfManyFiles pushes a script and 5,000 new files of 1.4 kB to five machines. Two checkouts take turns.
+// pushOfManyFiles pushes a script and 5,000 files of 1.4 kB to five machines. Two checkouts take turns.
 var pushOfManyFiles = measurement{
-	rows:       []row{{"push-5000-time", seconds, 0}},
-	rounds:     1,
+	rows:       []row{{"push-5000-first", seconds, 0}, {"push-5000-one", seconds, 0}, {"push-5000-all", seconds, 0}},
+	rounds:     2,
 	sideBySide: true,
 	measure: func(r *run) {
 		var leader *lab.Node
 		var key string
 		inTurn(func() { leader, key = r.trustingFleet(r.size(5, 2)) })
 		defer inTurn(func() {}) // The cleanup must not slow down the other checkout's last push.
-		site := lab.TempDir(r)
+		site, all := lab.TempDir(r), r.size(5000, 50)
 		lab.Script(r, site+"/apply", "test -s 0/0.conf")
 
-		for push := range r.size(3, 1) {
+		version := 0
+		push := func(name string, changed int) {
+			version++
 			inTurn(func() {
-				for file := range r.size(5000, 50) {
-					line := fmt.Sprintf("setting-%d = %d\n", file, push)
+				for file := range changed {
 					folder := fmt.Sprint(site, "/", file/100)
 					lab.Check(r, os.MkdirAll(folder, 0o755))
+					line := fmt.Sprintf("setting-%d = %d\n", file, version)
 					lab.BundleFile(r, fmt.Sprint(folder, "/", file, ".conf"), strings.Repeat(line, 80))
 				}
 				unix.Sync()
-				r.time("push-5000-time", func() { leader.Run("push", site, "--key="+key, "--soak=0") })
+				r.time(name, func() { leader.Run("push", site, "--key="+key, "--soak=0") })
 			})
 		}
+		push("push-5000-first", all)
+		push("push-5000-one", 1)
+		push("push-5000-one", 1)
+		push("push-5000-all", all)
 	},
 }
 
