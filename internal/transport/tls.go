@@ -93,8 +93,12 @@ func TLSConfig(key identity.PrivateKey, alpn string, want *identity.PublicKey) *
 	der, err := x509.CreateCertificate(rand.Reader, template, template, signer.Public(), signer)
 	cert := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: signer}
 
+	// Nodes agree on the first exchange. With Go's default list, each client would also create a key for the second.
+	exchanges := []tls.CurveID{tls.X25519MLKEM768, tls.CurveP384}
+
 	return &tls.Config{
 		MinVersion:                  tls.VersionTLS13,
+		CurvePreferences:            exchanges,
 		NextProtos:                  []string{alpn},
 		SessionTicketsDisabled:      true, // No resumption: the peer proves its key in every handshake.
 		DynamicRecordSizingDisabled: true, // Small first records help only a browser, and cost system calls.
