@@ -105,7 +105,7 @@ func decodeList(path string, content []byte) (list, error) {
 }
 
 // Lists keeps the lists that an attempt has read, because each of its steps reads them again.
-// The zero value is ready for use, and nil keeps nothing.
+// The zero value is ready for use. A Folder without one decodes each list again.
 type Lists struct {
 	known sync.Map // a list for each digest of a file
 }
@@ -288,6 +288,9 @@ func (f Folder) begin(b Bundle, listPath string) error {
 			}
 		}
 	}
+
+	// A flush leaves out a disk for which it lacks the rights. An error must not keep a revert from its work.
+	_ = durable.SyncFile(listPath)
 
 	own := f.inWork(b.Content + begun)
 	if exists(own) || os.Link(listPath, own) == nil {
