@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 
+	"pace-node/internal/system/processors"
 	"pace-node/internal/util/async"
 )
 
@@ -15,6 +16,9 @@ const batchSize = 64
 // first is the position of the batch in files.
 func InBatches[File any](files []File, do func(first int, batch []File) error) error {
 	batches := slices.Collect(slices.Chunk(files, batchSize))
+	if len(batches) > 1 {
+		defer processors.UseAll()()
+	}
 	failures := make([]error, len(batches))
 	async.Parallel(batches, runtime.GOMAXPROCS(0), func(i int, batch []File) { failures[i] = do(i*batchSize, batch) })
 	return cmp.Or(failures...)
