@@ -42,6 +42,7 @@ func (a *applier) removeUnusedFolders(s *state) {
 	sideEffects.SetAside = appendPaths(sideEffects.SetAside, a.folders.lasting.RemoveExcept(a.ctx, inUse))
 	a.noteSideEffects(s, sideEffects)
 	a.folders.lasting.Lists.Forget()
+	a.inBackground(a.folders.lasting.RemoveBusy) // The machine's report does not wait for this.
 }
 
 // prepareFolder readies the lasting folder for a new attempt, and changes none of its files.

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"pace-node/internal/executor/largefiles"
@@ -117,12 +118,12 @@ func (unreadable) IsDir() bool       { return false }
 func (unreadable) Mode() fs.FileMode { return fs.ModeIrregular }
 
 func (v *view) find(name string, info fs.FileInfo, wanted *entry) finding {
-	switch {
+	switch matches := v.matcher(name, info); {
 	case info.IsDir():
 		return v.findFolder(name, info, wanted)
-	case wanted != nil && v.matches(name, info, *wanted):
+	case wanted != nil && matches(*wanted):
 		return v.findEqualFile(name, info, *wanted)
-	case v.isPushed(name, info):
+	case slices.ContainsFunc(v.versionsOf(name), matches):
 		return pushedFile
 	}
 	return foreignEntry
@@ -182,7 +183,7 @@ func (v *view) wasFolder(name string) bool {
 // isPushed reports whether name and all below it is as an earlier list has it.
 func (v *view) isPushed(name string, info fs.FileInfo) bool {
 	if !info.IsDir() {
-		return slices.ContainsFunc(v.versionsOf(name), func(e entry) bool { return v.matches(name, info, e) })
+		return slices.ContainsFunc(v.versionsOf(name), v.matcher(name, info))
 	}
 	if name != "." && !v.wasFolder(name) {
 		return false
@@ -200,24 +201,42 @@ func (v *view) isPushed(name string, info fs.FileInfo) bool {
 	})
 }
 
-// matches reports whether a file or link has the content of e.
-func (v *view) matches(name string, info fs.FileInfo, e entry) bool {
-	if info.Mode().Type() != e.Mode.Type() || info.IsDir() {
-		return false
-	}
-	if e.Mode.Type() == fs.ModeSymlink {
-		target, err := v.root.Readlink(name)
-		return err == nil && sumOfText(target) == e.Sum
-	}
-
-	size := e.Size
-	if e.Large != nil {
-		if known := v.unwritten[v.inHome(name)]; known.ID == e.Large.ID {
-			return true
+// matcher returns a test of whether a file or link has the content of an entry. It reads a small file only once.
+func (v *view) matcher(name string, info fs.FileInfo) func(entry) bool {
+	sum := sync.OnceValue(func() string { return v.sumOfSmall(name, info) })
+	return func(e entry) bool {
+		switch {
+		case info.Mode().Type() != e.Mode.Type() || info.IsDir():
+			return false
+		case e.Mode.Type() == fs.ModeSymlink:
+			target, err := v.root.Readlink(name)
+			return err == nil && sumOfText(target) == e.Sum
+		case e.Large != nil:
+			return v.matchesLarge(name, info, e)
 		}
-		size = e.Large.Size
+		return info.Size() == e.Size && sum() != "" && sum() == e.Sum
 	}
-	if info.Size() != size {
+}
+
+// sumOfSmall returns "" for a file that cannot be read. Such a file may be data.
+func (v *view) sumOfSmall(name string, info fs.FileInfo) string {
+	file, err := openRegular(v.root, name, info)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	sum, err := sumOf(file, info.Size())
+	if err != nil {
+		return ""
+	}
+	return sum
+}
+
+func (v *view) matchesLarge(name string, info fs.FileInfo, e entry) bool {
+	if known := v.unwritten[v.inHome(name)]; known.ID == e.Large.ID {
+		return true
+	}
+	if info.Size() != e.Large.Size {
 		return false
 	}
 	file, err := openRegular(v.root, name, info)

@@ -17,12 +17,14 @@ import (
 // setAsideDir, in Folder.Dir, has what may be data, and is no longer in use.
 const setAsideDir = "set-aside"
 
+// busyDir, in workDir, has what is not deleted yet: replaced files that are in use, and copies with many files.
+const busyDir = "busy"
+
 // RemoveExcept deletes the folders of all attempts but those in use. What stays is deleted by a later call.
 // It returns the places of what it has set aside instead, because scripts have run there.
+// It leaves the slow part to RemoveBusy.
 func (f Folder) RemoveExcept(ctx context.Context, inUse []int64) (setAside []string) {
-	if exists(f.inWork(busyDir)) {
-		f.LargeFiles.RemoveAll(f.inWork(busyDir))
-	}
+	f.RemoveBusy()
 	for _, attempt := range f.Attempts() {
 		if !slices.Contains(inUse, attempt) {
 			setAside = append(setAside, f.remove(ctx, attempt)...)
@@ -31,11 +33,32 @@ func (f Folder) RemoveExcept(ctx context.Context, inUse []int64) (setAside []str
 	return setAside
 }
 
+// RemoveBusy deletes busyDir. It may run beside the next attempt, because a swap holds the same lock of LargeFiles.
+func (f Folder) RemoveBusy() {
+	if exists(f.inWork(busyDir)) {
+		f.LargeFiles.RemoveAll(f.inWork(busyDir))
+	}
+}
+
+// hasManySmallFiles is false if any file is large, because a large file with a link in busyDir would count as touched.
+func (f Folder) hasManySmallFiles(attempt int64) bool {
+	own, _ := f.Lists.read(filepath.Join(f.attemptDir(attempt), listFile))
+	for _, e := range own {
+		if e.Large != nil {
+			return false
+		}
+	}
+	return len(own) > workdir.ManyFiles
+}
+
 func (f Folder) remove(ctx context.Context, attempt int64) (setAside []string) {
 	dir, files := f.attemptDir(attempt), f.ownCopy(attempt)
 	if files == f.Path() {
 		files = filepath.Join(dir, beforeDir, workdir.FilesDir)
 		f.removeKnown(ctx, attempt)
+	}
+	if files == f.ownCopy(attempt) && f.hasManySmallFiles(attempt) {
+		_ = f.move(files, filepath.Join(f.inWork(busyDir), rand.Text())) // Otherwise it is deleted in its place.
 	}
 	if f.HasList(attempt) || (files == f.ownCopy(attempt) && f.hasOnlyKnown(attempt)) {
 		f.LargeFiles.RemoveAll(files)
@@ -71,7 +94,7 @@ func (f Folder) removeKnown(ctx context.Context, attempt int64) {
 	f.LargeFiles.Relink(func() {
 		for _, name := range slices.Backward(before.list.names()) {
 			e, info := before.list[name], v.lstat(name, isFolder)
-			if !e.MayBeData || (info != nil && v.matches(name, info, e)) {
+			if !e.MayBeData || (info != nil && v.matcher(name, info)(e)) {
 				_ = os.Remove(filepath.Join(before.folder, name)) // What stays is set aside.
 			}
 		}

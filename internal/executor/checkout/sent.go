@@ -52,7 +52,7 @@ func (s Sent) MayHoldData() bool {
 		}
 		name, _ := filepath.Rel(s.folder, path) // The walk stays in the folder.
 		e, wasSent := s.list[filepath.ToSlash(name)]
-		if info, err := d.Info(); err != nil || !wasSent || !v.matches(name, info, e) {
+		if info, err := d.Info(); err != nil || !wasSent || !v.matcher(name, info)(e) {
 			return errData
 		}
 		return nil

@@ -2,6 +2,7 @@ package checkout
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -142,6 +143,32 @@ func TestAPushThatFailsEveryDayFillsNoDisk(t *testing.T) {
 		}
 	}
 	s.holdsIn(filepath.Join(s.Dir, setAsideDir), want)
+}
+
+func TestACopyWithManyFilesIsDeletedAfterItsAttempt(t *testing.T) {
+	version := func(content string) tree {
+		files := tree{}
+		for i := range workdir.ManyFiles + 1 {
+			files[fmt.Sprint(i%7, "/", i)] = content
+		}
+		return files
+	}
+	s := newSite(t)
+	first, second := s.swap(version("1")), s.swap(version("2"))
+
+	places := s.RemoveExcept(t.Context(), []int64{second.Attempt})
+	if len(places) > 0 || exists(s.attemptDir(first.Attempt)) {
+		t.Fatalf("set aside %q, and left %v", places, s.Attempts())
+	}
+	if kept := UsersFolders(s.Dir); len(kept) > 0 {
+		t.Errorf("a purge would keep %q", kept)
+	}
+	s.RemoveBusy()
+	if exists(s.inWork(busyDir)) {
+		t.Error("the first copy is still on the disk")
+	}
+	s.holds(version("2"))
+	s.holdsIn(s.ownCopy(second.Attempt), version("2"))
 }
 
 func TestAnOldFolderLastsWhereItIs(t *testing.T) {
