@@ -38,6 +38,7 @@ func New(t *testing.T, host *lab.Host) *Tab {
 		chromedp.ExecPath("chromium"),
 		chromedp.NoSandbox, // required as root
 		chromedp.DisableGPU,
+		chromedp.StartTimeout(lab.Timeout), // Many browsers start at once, and with a low priority.
 		chromedp.WindowSize(1280, 900),
 		chromedp.Flag("disable-lcd-text", true), // smaller screenshots
 		chromedp.Flag("font-render-hinting", "none"),
