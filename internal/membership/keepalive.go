@@ -4,6 +4,8 @@ package membership
 // kernel's frequent probes. A learner may be on a metered link, so it only sends each voter a rare keep-alive.
 
 import (
+	"context"
+
 	"pace-node/internal/fleet"
 	"pace-node/internal/formation"
 	"pace-node/internal/transport"
@@ -51,5 +53,23 @@ func (m *Manager) suspectOtherVoters(followed *transport.Session) {
 		if session != followed {
 			session.Suspect()
 		}
+	}
+}
+
+// suspectNewLeaders pings this learner's session with the leader after each election, until ctx ends.
+//
+// Say alder loses its power, boots, and is elected, while cedar gets the fleet's state from birch. Until its next
+// keep-alive, cedar would keep the dead session. alder would take cedar for gone, and might give away its entry.
+func (r *Replica) suspectNewLeaders(ctx context.Context) {
+	var known uint64
+	for range r.manager.Watch(ctx) {
+		heard := r.Learner.Status()
+		if known != 0 && heard.Term != known {
+			leader, _ := r.Member(heard.LeaderID)
+			if session := r.manager.Hub.ByKey(leader.Key); session != nil {
+				session.Suspect()
+			}
+		}
+		known = heard.Term
 	}
 }
