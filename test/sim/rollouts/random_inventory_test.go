@@ -29,6 +29,8 @@ type randomInventory struct {
 	isUsed   bool
 	versions []inventoryFile // the last is the current one
 	isDue    bool            // the fleet may lack the current version
+	// beforePush has, by id, the value that a command has delivered while no push was for that machine.
+	beforePush map[string]string
 
 	// site.mu guards the rest.
 	sent     []*sentFile // the versions that the fleet may have; several, after a command has got no answer
@@ -43,6 +45,7 @@ type sentFile struct {
 
 func (s *scenario) useInventory() {
 	s.inventory = randomInventory{isUsed: true, versions: []inventoryFile{{}}, sent: []*sentFile{{}}}
+	s.inventory.beforePush = map[string]string{}
 }
 
 func (r *randomInventory) current() inventoryFile { return r.versions[len(r.versions)-1] }
@@ -120,12 +123,23 @@ func (s *scenario) deliverFile(file inventoryFile) *command {
 		if json.Unmarshal([]byte(c.stdout.String()), &verdict) == nil && verdict.Change != "" && isLatest() {
 			r.isDue = version != len(r.versions)
 			s.locked(func() { r.sent = []*sentFile{{file: file}} })
+			s.noteRowsBeforePush(file)
 		} else {
 			r.isDue = true
 		}
 		checkVerdict()
 	}
 	return c
+}
+
+// noteRowsBeforePush is for a file that the fleet has stored. A machine's first push is no part of a later
+// "pacectl inventory" that leaves its value as it is.
+func (s *scenario) noteRowsBeforePush(file inventoryFile) {
+	for h, row := range file {
+		if m, isListed := s.view.Member(h.ID()); isListed && s.view.Rollout().NewestFor(&m) == nil {
+			s.inventory.beforePush[m.ID] = row.value
+		}
+	}
 }
 
 func (s *scenario) filePromise(file inventoryFile, isLatest func() bool) promise {
@@ -140,7 +154,8 @@ func (s *scenario) filePromise(file inventoryFile, isLatest func() bool) promise
 			isHeld := func(line planner.MachineVerdict) bool {
 				return line.ID == m.ID && line.Outcome == planner.OutcomeHeld
 			}
-			return want != "" && isLatest() && !slices.ContainsFunc(verdict.Machines, isHeld)
+			awaitsOnlyItsPush := m.Deployment.LastSuccess.Push == 0 && s.inventory.beforePush[m.ID] == want
+			return want != "" && !awaitsOnlyItsPush && isLatest() && !slices.ContainsFunc(verdict.Machines, isHeld)
 		},
 		isIn: func(t *trial, _ *api.Verdict) bool { return t.values[rowColumn] == want },
 	}

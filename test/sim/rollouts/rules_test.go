@@ -496,6 +496,7 @@ func (s *scenario) settle() {
 		if time.Since(moved) > quiet {
 			// A machine with other labels is not up to date, and neither is one that refuses a secret.
 			if fix = cmp.Or(s.setRefusedSecret(status), s.assignDifferingLabel()); fix != nil {
+				clear(remedies) // That is a new change, which may need the same remedy as the last one of its name.
 				return false
 			}
 		}
