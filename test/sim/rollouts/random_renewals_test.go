@@ -207,7 +207,7 @@ func (s *renewalScenario) endFaults(now time.Time) {
 // read its output. An operator would then try again, once the cause is gone.
 //
 // If that "pacectl apply" fails too, it stays stopped even after a renewal has cured the machine. The operator then
-// resumes it, as the status advises.
+// resumes it, as the status advises. Asked to choose a helper, the operator takes the leader's, since all are equal.
 func (s *renewalScenario) followAdvice() {
 	for _, problem := range s.verdict().Problems {
 		if strings.HasPrefix(problem.Remedy, "pacectl demote") { // The voter returns, and later elections need it.
@@ -218,6 +218,8 @@ func (s *renewalScenario) followAdvice() {
 		resumesApply := strings.HasPrefix(problem.Remedy, "pacectl rollout resume apply:")
 		if hasFailed && len(s.faults) == 0 {
 			problem.Remedy = "pacectl apply " + name
+		} else if problem.ID == "helper-not-chosen" && len(s.faults) == 0 {
+			problem.Remedy = strings.Replace(problem.Remedy, "VOTER", s.leader().Name, 1)
 		} else if !isAboutCertificate && !resumesApply {
 			continue
 		}
