@@ -101,6 +101,19 @@ func TestPushDoesNotSpreadAStoppedValue(t *testing.T) {
 	})
 }
 
+func TestRepeatedInventoryFailsWhileAFirstPushFailsWithItsRow(t *testing.T) {
+	runWithInventory(t, 1, 1, func(s *inventorySite) {
+		s.deliver(0, "name,n m01,bad")
+		s.wantExit(s.startPush(s.app), exitFailed)
+		s.deliver(exitFailed, "name,n m01,bad")
+		s.deliver(config.ExitDiffers, "name,n m01,bad", "--dry-run")
+
+		s.deliver(0, "name,n m01,1")
+		s.wantValuesOnceUpToDate(s.hosts[1], "n=1")
+		s.deliver(0, "name,n m01,1")
+	})
+}
+
 // largeTable returns a file with a row for each learner, of which only some fit into one batch.
 func (s *inventorySite) largeTable(n string) (table, values string) {
 	padding := strings.Repeat(`\`, fleet.MaxRow/2-50) // Each level of JSON doubles it.

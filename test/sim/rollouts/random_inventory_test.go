@@ -151,11 +151,11 @@ func (s *scenario) filePromise(file inventoryFile, isLatest func() bool) promise
 	return promise{
 		isFor: func(m *fleet.Member, verdict *api.Verdict) bool {
 			want = values[m.ID]
-			isHeld := func(line planner.MachineVerdict) bool {
-				return line.ID == m.ID && line.Outcome == planner.OutcomeHeld
-			}
-			awaitsOnlyItsPush := m.Deployment.LastSuccess.Push == 0 && s.inventory.beforePush[m.ID] == want
-			return want != "" && !awaitsOnlyItsPush && isLatest() && !slices.ContainsFunc(verdict.Machines, isHeld)
+			at := slices.IndexFunc(verdict.Machines, func(line planner.MachineVerdict) bool { return line.ID == m.ID })
+			isHeld := at >= 0 && verdict.Machines[at].Outcome == planner.OutcomeHeld
+			// The command must then say nothing of that machine.
+			awaitsOnlyItsPush := at < 0 && m.Deployment.LastSuccess.Push == 0 && s.inventory.beforePush[m.ID] == want
+			return want != "" && !awaitsOnlyItsPush && isLatest() && !isHeld
 		},
 		isIn: func(t *trial, _ *api.Verdict) bool { return t.values[rowColumn] == want },
 	}
