@@ -233,10 +233,11 @@ func (v *view) sumOfSmall(name string, info fs.FileInfo) string {
 }
 
 func (v *view) matchesLarge(name string, info fs.FileInfo, e entry) bool {
-	if known := v.unwritten[v.inHome(name)]; known.ID == e.Large.ID {
+	known, isKnown := v.unwritten[v.inHome(name)]
+	if known.ID == e.Large.ID {
 		return true
 	}
-	if info.Size() != e.Large.Size {
+	if info.Size() != e.Large.Size || (isKnown && !known.HasPiecesOf(*e.Large)) {
 		return false
 	}
 	file, err := openRegular(v.root, name, info)
