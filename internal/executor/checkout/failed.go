@@ -18,6 +18,7 @@ import (
 
 const (
 	// changedFile, in the folder of an attempt, lists the last good bundle's paths that had changed before it.
+	// It is missing if the attempt drops no path.
 	changedFile = "changed.json"
 	// applyingFile is in the folder of an attempt until its apply has ended, and has left the pushed files alone.
 	applyingFile = "applying"
@@ -46,7 +47,11 @@ func (f Folder) NoteApplied(b Bundle) error {
 // NoteChanged records, before the attempt of next begins, which paths of good hold something foreign.
 // A push may drop a database that a service has changed. That database must stay in use if the push fails.
 func (f Folder) NoteChanged(ctx context.Context, good, next Bundle) error {
-	inTheWay, err := f.inTheWayOfOnly(ctx, good, next)
+	dropped, err := f.pathsOfOnly(good, next)
+	if err != nil || len(dropped) == 0 {
+		return err
+	}
+	inTheWay, err := f.inTheWay(ctx, good, dropped)
 	if err != nil {
 		return err
 	}
@@ -57,9 +62,9 @@ func (f Folder) NoteChanged(ctx context.Context, good, next Bundle) error {
 	return changed.writeUnsynced(filepath.Join(f.attemptDir(next.Attempt), changedFile))
 }
 
-// inTheWayOfOnly returns what is in the way of b, at the paths that other lacks.
+// pathsOfOnly returns the sorted paths of b that other lacks.
 // That includes a file of b where other has a folder, because a swap removes no folder with a script's files in it.
-func (f Folder) inTheWayOfOnly(ctx context.Context, b, other Bundle) ([]string, error) {
+func (f Folder) pathsOfOnly(b, other Bundle) ([]string, error) {
 	shared, err := f.sourceOf(other)
 	if err != nil {
 		return nil, err
@@ -71,16 +76,17 @@ func (f Folder) inTheWayOfOnly(ctx context.Context, b, other Bundle) ([]string, 
 	maps.DeleteFunc(shared.list, func(name string, e entry) bool {
 		return e.Mode.IsDir() && !own.list[name].Mode.IsDir()
 	})
-	return f.inTheWay(ctx, b, shared.list)
+	return slices.DeleteFunc(own.list.names(), shared.list.has), nil
 }
 
-func (f Folder) inTheWay(ctx context.Context, b Bundle, except list) ([]string, error) {
+// inTheWay returns those of names that hold something foreign. They must be sorted paths of b.
+func (f Folder) inTheWay(ctx context.Context, b Bundle, names []string) ([]string, error) {
 	v, err := f.open(ctx, b)
 	if err != nil {
 		return nil, err
 	}
 	defer v.root.Close()
-	p, err := v.planFor(slices.DeleteFunc(v.wanted.list.names(), except.has))
+	p, err := v.planFor(names)
 	if err != nil {
 		return nil, err
 	}
@@ -93,11 +99,13 @@ func (f Folder) SetAsideChanged(ctx context.Context, good, failed Bundle, secret
 	if !f.Has(failed) { // No script has run, or this is done already.
 		return nil
 	}
-	names, _ := f.inTheWay(ctx, failed, nil)
+	own, _ := f.sourceOf(failed) // What cannot be looked at stays.
+	names, _ := f.inTheWay(ctx, failed, own.list.names())
 	notePath := filepath.Join(f.attemptDir(failed.Attempt), changedFile)
 	if earlier, err := readList(notePath); err == nil && exists(notePath) {
-		dropped, _ := f.inTheWayOfOnly(ctx, good, failed)
-		names = append(names, slices.DeleteFunc(dropped, earlier.has)...)
+		dropped, _ := f.pathsOfOnly(good, failed)
+		changed, _ := f.inTheWay(ctx, good, dropped)
+		names = append(names, slices.DeleteFunc(changed, earlier.has)...)
 	}
 	if len(names) == 0 {
 		return nil

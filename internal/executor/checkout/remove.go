@@ -66,14 +66,17 @@ func (f Folder) remove(ctx context.Context, attempt int64) (setAside []string) {
 		setAside = f.setAside(files)
 	}
 
+	var unneeded []string
+	filesStay := exists(files)
 	entries, _ := os.ReadDir(dir) // A later call tries again.
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
-		isNeeded := exists(files) && (entry.Name() == listFile || entry.Name() == beforeDir)
+		isNeeded := filesStay && (entry.Name() == listFile || entry.Name() == beforeDir)
 		if path != f.ownCopy(attempt) && !isNeeded {
-			f.LargeFiles.RemoveAll(path)
+			unneeded = append(unneeded, path)
 		}
 	}
+	f.LargeFiles.RemoveAll(unneeded...)
 	_ = os.Remove(dir) // This fails unless it is empty.
 	return setAside
 }
