@@ -114,6 +114,16 @@ func TestRepeatedInventoryFailsWhileAFirstPushFailsWithItsRow(t *testing.T) {
 	})
 }
 
+func TestInventoryIgnoresTheFirstPushOfAMachineThatItNoLongerLists(t *testing.T) {
+	runWithInventory(t, 1, 1, func(s *inventorySite) {
+		s.deliver(0, "name,n m00,1 m01,1")
+		s.deliver(0, "name,n m00,1", "--prune", "--yes")
+		s.wantExit(s.startPush(change{name: "app", apply: failsOn(s.hosts[1])}), exitFailed)
+		s.deliver(0, "name,n m00,1")
+		s.deliver(0, "name,n m00,1", "--dry-run")
+	})
+}
+
 // largeTable returns a file with a row for each learner, of which only some fit into one batch.
 func (s *inventorySite) largeTable(n string) (table, values string) {
 	padding := strings.Repeat(`\`, fleet.MaxRow/2-50) // Each level of JSON doubles it.
