@@ -8,25 +8,37 @@ import (
 	"path/filepath"
 	"slices"
 
+	"pace-node/internal/executor/largefiles"
 	"pace-node/internal/files/disk"
 	"pace-node/internal/system/power"
 )
 
 // diskTester is a Power that can tell its disks apart. Any other Power has one disk.
 type diskTester interface {
-	TestDisks() power.BadDisks
+	TestDisks(folder string) (bad power.BadDisks, isOnDisk bool)
 	FlushDespite(bad power.BadDisks, needed []string) (ignored []string, err error)
 	FlushNeeded(needed []string) error
 }
 
 var _ diskTester = power.System{}
 
-// testDisks returns the disks that are bad now.
-func (a *applier) testDisks() power.BadDisks {
+// testDisks returns the disks that are bad now, and whether the test has written the executor's folder to its disk.
+func (a *applier) testDisks() (bad power.BadDisks, isOnDisk bool) {
 	if tester, ok := a.Power.(diskTester); ok {
-		return tester.TestDisks()
+		return tester.TestDisks(a.home.Dir)
 	}
-	return power.BadDisks{}
+	return power.BadDisks{}, false
+}
+
+// syncAttempt tests the disks for the new attempt in s, and makes its folder survive a power cut.
+func (a *applier) syncAttempt(s *state, large []largefiles.File) error {
+	var isOnDisk bool
+	s.BadDisks, isOnDisk = a.testDisks()
+	a.noteFailedDisks(s, s.BadDisks.Failed)
+	if isOnDisk {
+		return nil
+	}
+	return a.folders.syncAttempt(s.Trying.Attempt, large)
 }
 
 // flush writes all cached data to the disks. It is not canceled when the applier closes. Otherwise a script that has
@@ -39,7 +51,7 @@ func (a *applier) flush() error {
 		if err := tester.FlushNeeded(a.ownFolders()); err != nil {
 			return notWritten(err)
 		}
-		s.BadDisks = tester.TestDisks()
+		s.BadDisks, _ = a.testDisks()
 	}
 	_, err := a.flushDespite(s.BadDisks)
 	return err
@@ -47,7 +59,7 @@ func (a *applier) flush() error {
 
 // prepareFlush is for a command. Call it before the command, and its result afterwards.
 func (a *applier) prepareFlush() (flush func() (ignored []string, err error)) {
-	bad := a.testDisks()
+	bad, _ := a.testDisks()
 	return func() ([]string, error) { return a.flushDespite(bad) }
 }
 

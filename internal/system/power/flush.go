@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -36,7 +37,11 @@ type BadDisks struct {
 }
 
 // TestDisks flushes the local disks before a change, for FlushDespite.
-func (System) TestDisks() BadDisks { return testDisks(localVolumes(), flushVolume) }
+// isOnDisk is true if that has certainly written all that was in folder.
+func (System) TestDisks(folder string) (bad BadDisks, isOnDisk bool) {
+	bad, isFlushed := testDisksFor(folder, localVolumes(), flushVolume)
+	return bad, isFlushed && flushIsLikeFsync(folder)
+}
 
 // FlushDespite is like Flush, but ignores the disks that were bad before the change, and returns those that still are.
 // It never ignores a disk that holds the system, or one of the folders in needed.
@@ -65,6 +70,18 @@ func flushFolder(folder string) error {
 		return flushFolder(parent)
 	}
 	return err
+}
+
+func testDisksFor(folder string, volumes []string, flush func(volume string) error) (bad BadDisks, isOnDisk bool) {
+	var isFlushed atomic.Bool
+	bad = testDisks(volumes, func(volume string) error {
+		err := flush(volume)
+		if err == nil && holds(volume, folder) {
+			isFlushed.Store(true)
+		}
+		return err
+	})
+	return bad, isFlushed.Load()
 }
 
 func testDisks(volumes []string, flush func(volume string) error) (bad BadDisks) {

@@ -1,6 +1,7 @@
 package power
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -115,4 +116,29 @@ func flushVolume(path string) error {
 	}
 	defer unix.Close(fd)
 	return unix.Syncfs(fd)
+}
+
+// holds reports whether a flush of volume writes folder. It may wrongly say no, as for a subvolume of btrfs.
+func holds(volume, folder string) bool {
+	var v, f unix.Stat_t
+	return unix.Stat(volume, &v) == nil && unix.Stat(folder, &f) == nil && v.Dev == f.Dev
+}
+
+// flushIsLikeFsync reports whether a flush of folder's file system gives all that an fsync of each file would.
+func flushIsLikeFsync(folder string) bool {
+	var fs unix.Statfs_t
+	var system unix.Utsname
+	if unix.Statfs(folder, &fs) != nil || unix.Uname(&system) != nil {
+		return false
+	}
+	return syncfsIsLikeFsync(uint32(fs.Type), unix.ByteSliceToString(system.Release[:]))
+}
+
+// syncfsIsLikeFsync is false before Linux 5.8, whose syncfs hides lost writes. It is also false for all but the usual
+// file systems, because some, such as FUSE, do not pass syncfs on.
+func syncfsIsLikeFsync(fsType uint32, release string) bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(release, "%d.%d", &major, &minor) // An unknown release counts as old.
+	usual := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}
+	return slices.Contains(usual, fsType) && slices.Compare([]int{major, minor}, []int{5, 8}) >= 0
 }

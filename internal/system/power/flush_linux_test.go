@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 func TestFlushLeavesNetworkMountsAlone(t *testing.T) {
@@ -96,4 +98,49 @@ func TestOnlyADataDiskThatWasBadBeforeIsIgnored(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAFolderIsOnDiskOnlyIfItsOwnVolumeWasFlushed(t *testing.T) {
+	t.Cleanup(abandoned.Clear)
+	own, other := t.TempDir(), "/proc"
+	for name, c := range map[string]struct {
+		volumes  []string
+		err      error
+		takes    time.Duration
+		isOnDisk bool
+	}{
+		"flushed":       {volumes: []string{other, own}, isOnDisk: true},
+		"not listed":    {volumes: []string{other}},
+		"not permitted": {volumes: []string{own}, err: syscall.EACCES},
+		"failed":        {volumes: []string{own}, err: syscall.EIO},
+		"slow":          {volumes: []string{own}, takes: time.Minute},
+	} {
+		abandoned.Clear()
+		synctest.Test(t, func(t *testing.T) {
+			_, isOnDisk := testDisksFor(own, c.volumes, func(string) error {
+				select {
+				case <-time.After(c.takes):
+				case <-t.Context().Done():
+				}
+				return c.err
+			})
+			if isOnDisk != c.isOnDisk {
+				t.Errorf("%s: got %v", name, isOnDisk)
+			}
+		})
+	}
+}
+
+func TestSyncfsStandsInForFsyncOnlyWhereItIsAsGood(t *testing.T) {
+	for release, want := range map[string]bool{
+		"4.18.0-553.el8_10.x86_64": false, "5.4.0-200-generic": false, "unknown": false,
+		"5.8.0": true, "5.14.0-427.el9": true, "6.1.0-28-amd64": true,
+	} {
+		if got := syncfsIsLikeFsync(unix.XFS_SUPER_MAGIC, release); got != want {
+			t.Errorf("%s: got %v", release, got)
+		}
+	}
+	if syncfsIsLikeFsync(unix.FUSE_SUPER_MAGIC, "6.1.0") {
+		t.Error("FUSE counts as flushed")
+	}
 }
