@@ -98,6 +98,18 @@ func TestScriptsDoNotInheritLaunchdsDefaults(t *testing.T) {
 	m.applies(m.bundle(1, "env", "test $(umask) = 0022", `test -n "$HOME"`, "echo $PATH | grep /usr/sbin"))
 }
 
+// check runs outside the slot, and so does apply if the slot's folder cannot be created.
+func TestScriptsOutsideTheSlotGetTheUsualUmask(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077))
+	m := newMachine(t, "")
+	check(t, os.MkdirAll(m.home.Dir, 0o700))
+	check(t, os.WriteFile(filepath.Join(m.home.Dir, "running"), nil, 0o600))
+
+	note := "umask >>" + m.trace
+	m.applies(m.key.Bundle(t, fleet, 1, files{"apply": m.script("apply", note), "check": m.script("check", note)}))
+	m.ran("apply 0022 check 0022")
+}
+
 func TestKilledBackgroundWorkIsAFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		line   string

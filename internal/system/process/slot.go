@@ -79,7 +79,8 @@ func (s Slot) Spent(name string) time.Duration {
 }
 
 // Run returns the result of the program with this name. If a program is pending, Run first waits for it.
-// If the pending program has this name, Run returns its result and starts nothing. Otherwise Run starts command.
+// If the pending program has this name, Run returns its result and starts nothing. Otherwise Run starts command,
+// with the usual umask.
 //
 // If ctx is canceled, the program keeps running. If the deadline of ctx passes, the program is ended.
 // command must set MergeOutput, and have no Input. Its Log gets the output from the start, even of a pending program.
@@ -98,6 +99,7 @@ func (s Slot) Run(ctx context.Context, name string, command Command) (Result, er
 		program, err := s.start(name, command)
 		if err != nil {
 			// Run without the Slot's files. They need disk space, but a script that repairs a full disk must run too.
+			command.Argv = WithUsualUmask(command.Argv[0], command.Argv)
 			return Run(ctx, command)
 		}
 		output = &follower{path: s.path(outputFile), to: command.log()}

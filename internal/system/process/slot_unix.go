@@ -22,20 +22,21 @@ func (s Slot) supervisor(argv []string) (*exec.Cmd, error) {
 	//
 	// A closed pipe would kill the program. So if the file or the disk is full, a second cat reads and drops the rest.
 	// The copier ignores SIGTERM, so that the pipe stays open while the program cleans up after that signal.
+	// LC_ALL saves cat from loading a locale.
 	pipe := s.path(pipeFile)
 	if err := errors.Join(os.RemoveAll(pipe), syscall.Mkfifo(pipe, 0o600)); err != nil {
 		return nil, err
 	}
 	copier := fmt.Sprintf(
-		`(trap "" TERM; ulimit -c 0; ulimit -f %d; cat || cat >/dev/null) <"$pipe" 2>/dev/null 3>&- &`,
+		`(trap "" TERM; export LC_ALL=C; ulimit -c 0; ulimit -f %d; cat || cat >/dev/null) <"$pipe" 2>/dev/null 3>&- &`,
 		MaxSlotOutput/512+1)
 
 	// The shell inherits the Slot's locked lockFile as descriptor 3. "3>&-" closes that descriptor for the program,
 	// because a daemon that the program starts would hold the lock forever.
-	// $0 is the status file, $1 is the pipe, and $2 is the file for the copier's pid. After the shift, "$@" is argv.
-	script := `pipe=$1; copier=$2; shift 2; ` + copier + ` echo $! >"$copier"; ` +
-		`"$@" >"$pipe" 2>&1 3>&-; code=$?; echo $code >"$0"; exit $code`
-	arguments := append([]string{"-c", script, s.path(statusFile), pipe, s.path(copierFile)}, argv...)
+	// $0 begins the shell's own errors. After the shift, "$@" is argv.
+	script := `exit_file=$1; pipe=$2; copier=$3; shift 3; ` + copier + ` echo $! >"$copier"; ` + setUmask +
+		`; "$@" >"$pipe" 2>&1 3>&-; code=$?; echo $code >"$exit_file"; exit $code`
+	arguments := append([]string{"-c", script, argv[0], s.path(statusFile), pipe, s.path(copierFile)}, argv...)
 	return exec.Command("/bin/sh", arguments...), nil
 }
 
