@@ -62,7 +62,10 @@ func simulate(t *testing.T, o config.ProvisionConfig, test func(*testing.T, *tes
 	synctest.Test(t, func(t *testing.T) {
 		f := &testFleet{t: t, state: fleet.New(), machines: map[string]*machine{}, endTerm: func() {}}
 		log := slog.New(slog.DiscardHandler)
-		o.Workers = max(0, cmp.Or(o.Workers, 1))
+		if o.Workers = cmp.Or(o.Workers, 1); o.Workers == unsetWorkers {
+			defaults, _, err := config.Parse(nil, nil, nil, nil)
+			o.Workers = must(defaults, err).Provision.Workers
+		}
 		o.HelperTimeout = 10 * time.Second
 		f.Service = New(Config{
 			Node: f, Agent: f, Options: o, Board: conditions.NewBoard(log), Metrics: metrics.New(nil, log), Logger: log,

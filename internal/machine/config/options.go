@@ -1,7 +1,6 @@
 package config
 
 import (
-	"runtime"
 	"time"
 
 	"pace-node/internal/format/wire"
@@ -67,7 +66,7 @@ const (
 // ProvisionConfig holds the --provision-* options.
 type ProvisionConfig struct {
 	Interval      time.Duration
-	Workers       int // at least 1
+	Workers       int // 0 unless the option is given
 	Queue         int // the work queue's capacity; 0 = room for a whole fleet; only simulations set it
 	Helper        string
 	HelperTimeout time.Duration
@@ -108,9 +107,6 @@ func declare() (*Config, *options) {
 	o.declareEnrollment(c)
 	o.declareProvisioning(&c.Provision)
 	o.declareCommands(c)
-	// The help shows the value that a field had when its option was added.
-	// Set this default afterwards, so that the help is the same on every machine.
-	c.Provision.Workers = runtime.NumCPU()
 	return c, o
 }
 

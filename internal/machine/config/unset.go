@@ -45,7 +45,7 @@ var defaultMeanings = map[string]string{
 	"provision-helper":     "no helper",
 	"provision-default":    "no answer without a helper",
 	"provision-mode":       "auto, so this machine accepts values and signed work. To refuse those, use never",
-	"provision-workers":    "one worker for each core",
+	"provision-workers":    "32 machines at a time, and one run of the helper for each core",
 	"provision-deny":       "only the built-in names are refused",
 	"service-name":         "the system's usual name",
 	"firewall-allow":       "all addresses may connect",
