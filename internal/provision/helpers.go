@@ -37,7 +37,7 @@ type Offer struct {
 	Broken  bool
 	Version string // empty until the machine has read its helper; see fleet.Helper
 	Digests helper.Digests
-	Workers int // its --provision-workers, or 0 if that is unknown
+	Workers int // how many runs of its helper it allows at once, or 0 if that is unknown
 }
 
 func (o Offer) exists() bool { return o.Usable || o.Broken }
