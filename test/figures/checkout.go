@@ -27,8 +27,9 @@ func openCheckouts(dirs ...string) (checkouts []*checkout, err error) {
 		if c.dir, err = filepath.Abs(dir); err != nil {
 			return nil, err
 		}
-		if _, err := os.Stat(c.binary()); err != nil {
-			return nil, fmt.Errorf("%w; run: make -C %s build/pace-node", err, dir)
+		// The figures of an older binary would be shown under the checkout's commit.
+		if exec.Command("make", "--question", "-C", c.dir, "build/pace-node").Run() != nil {
+			return nil, fmt.Errorf("%s is missing or out of date; run: make -C %s build/pace-node", c.binary(), dir)
 		}
 		commit, _ := exec.Command("git", "-C", dir, "rev-parse", "--short", "HEAD").Output()
 		c.commit = strings.TrimSpace(string(commit))
