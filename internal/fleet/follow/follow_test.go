@@ -50,6 +50,35 @@ func TestHiddenCommitsSharePushes(t *testing.T) {
 	})
 }
 
+func TestLearnerGetsAnOperatorsRequestWithItsResult(t *testing.T) {
+	simulate(t, 1, func(q *testFleet, l *Learner) {
+		asked := fleet.SetProvision{ID: "self", Provision: fleet.Provision{Asked: true}}
+		failed := fleet.SetProvision{ID: "self", Provision: fleet.Provision{Asked: true, LastError: "failed"}}
+		for _, result := range []fleet.Payload{failed, provision("self")} {
+			q.apply(provision("self"))
+			q.wantCurrent(l, hiddenDelay, 1)
+			before := l.View().Revision()
+
+			q.apply(asked)
+			synctest.Wait()
+			if l.View().Revision() != before {
+				q.Error("the request has had a write of its own")
+			}
+			q.apply(result)
+			q.wantCurrent(l, 0, 1)
+		}
+
+		q.apply(asked) // A job may take long.
+		q.wantCurrent(l, hiddenDelay, 1)
+
+		q.apply(provision("self"))
+		q.wantCurrent(l, 0, 1)
+		asked.Provision.ConfigDigest = strings.Repeat("a", 64) // The result of an earlier job must not wait.
+		q.apply(asked)
+		q.wantCurrent(l, 0, 1)
+	})
+}
+
 func announce(id, name string) fleet.Payload {
 	return fleet.Announce{ID: id, Name: name, Format: 1}
 }

@@ -113,7 +113,7 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 		s.append(commit)
 	}
 
-	if subject := s.followers[commit.subject]; subject != nil {
+	if subject := s.followers[commit.subject]; subject != nil && !isOnlyAsked(previous, view, commit.subject) {
 		subject.wake.Send()
 	}
 	mayHaveRemoved := command == nil || view.Len() < previous.Len() || result.Changed.Has(fleet.ChangedRevocations)
@@ -128,6 +128,15 @@ func (s *Source) Publish(command []byte, view *fleet.View, result fleet.Result) 
 		s.digest = sync.OnceValue(view.Digest)
 	}
 	s.wakeWithin(s.commitDelay(visible))
+}
+
+// isOnlyAsked reports whether a commit has queued a learner for an operator. The learner has nothing to do about that,
+// so it gets that commit with the next write, which is mostly the job's result.
+func isOnlyAsked(previous, view *fleet.View, learner string) bool {
+	before, _ := previous.Member(learner)
+	after, _ := view.Member(learner)
+	hasSameValues := after.Provision.ConfigDigest == before.Provision.ConfigDigest // A result may share the commit.
+	return after.Provision.Asked && !before.Provision.Asked && hasSameValues
 }
 
 // commitDelay returns how long a commit may wait for others to share its write. It counts a visible commit against
