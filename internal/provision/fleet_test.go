@@ -38,6 +38,7 @@ type testFleet struct {
 	failCommits atomic.Bool
 	commitTime  atomic.Int64 // a time.Duration
 	answerTime  atomic.Int64 // likewise, for the order configure
+	roundTrip   atomic.Int64 // likewise, for all other orders
 	commitTimes sync.Map     // has a key for each moment with a commit
 
 	mu       sync.Mutex
@@ -48,6 +49,7 @@ type testFleet struct {
 type machine struct {
 	digest     string
 	configured int
+	described  int // how often it was asked for its facts
 	request    wire.CSRAnswer
 	faults     map[string]error // by step, or "query"
 }
@@ -129,6 +131,8 @@ func (f *testFleet) Call(ctx context.Context, id string, _ wire.Method, payload 
 	}
 	if o.Order == "configure" {
 		time.Sleep(time.Duration(f.answerTime.Load()))
+	} else {
+		time.Sleep(time.Duration(f.roundTrip.Load()))
 	}
 	answer, err := f.serve(id, o)
 	if errors.Is(err, errHang) {
@@ -155,6 +159,8 @@ func (f *testFleet) serve(id string, o order) (any, error) {
 		return nil, m.faults[o.Order]
 	case o.Order == "query":
 		return wire.QueryAnswer{Wants: m.digest == "", ConfigDigest: m.digest, BootID: bootID}, nil
+	case o.Order == "inventory":
+		m.described++
 	case o.Order == "csr":
 		return m.request, nil
 	case o.Order == "configure" && !o.Request.Body.DryRun:

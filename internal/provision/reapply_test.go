@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pace-node/internal/api"
@@ -75,6 +76,28 @@ func TestResultsOfABacklogShareCommits(t *testing.T) {
 		time.Sleep(time.Duration(len(ids)) * 5 * time.Millisecond)
 		for _, id := range ids {
 			f.expect(id, queue.StateConfirmed, 2)
+		}
+		moments := 0
+		for range f.commitTimes.Range {
+			moments++
+		}
+		equal(t, moments < len(ids)/2, true)
+	})
+}
+
+func TestFewResultsShareCommitsAndTheLastDoesNotWait(t *testing.T) {
+	simulate(t, withDefault, func(t *testing.T, f *testFleet) {
+		ids := f.joinMany(10)
+		f.answerTime.Store(int64(time.Millisecond))
+		do(f, f.Reapply, api.ApplyRequest{ID: ids[0], Command: 1, Also: ids[1:]})
+		synctest.Wait()
+		f.commitTimes.Clear()
+
+		time.Sleep(time.Duration(len(ids)) * time.Millisecond)
+		synctest.Wait()
+		for _, id := range ids {
+			member, _ := f.View().Member(id)
+			equal(t, member.Provision.Asked, false)
 		}
 		moments := 0
 		for range f.commitTimes.Range {
